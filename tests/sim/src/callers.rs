@@ -1,5 +1,5 @@
 //! The gateways' side of scripts and moves: each node's process runs the product's queues and batches, as
-//! tasks that the simulator polls in virtual time.
+//! tasks that the simulator polls in virtual time. It also serves the [`workers`] of job queues.
 //!
 //! Deliberately absent: Lua and the Redis protocol. A [`program`] stands for a script, and may run the
 //! commands of a [`script`].
@@ -8,6 +8,7 @@ mod process;
 mod program;
 mod requests;
 mod script;
+mod workers;
 
 pub(crate) use process::Process;
 pub(crate) use program::CallProgram;
@@ -21,7 +22,7 @@ use std::rc::Rc;
 
 /// The processes that run calls, and the record of those calls.
 pub(crate) struct Callers {
-    /// The keyspace of the ledgers or the streams; `None` in a profile without calls.
+    /// The keyspace of the ledgers, the streams or the job queues; `None` in a profile without calls.
     pub keyspace: Option<KeyspaceName>,
     /// By node.
     pub processes: BTreeMap<usize, Process>,

@@ -3,13 +3,17 @@
 
 use crate::actor::Mail;
 use crate::callers::{CallProgram, Process};
+use crate::clients::job_queues::{HUGE_BYTES, HUGE_QUEUE, SMALL_BYTES};
 use crate::cluster::Cluster;
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
+use crate::observers::job_queues::observe_ending;
+use crate::observers::observe_failure;
 use crate::operator::OPERATOR;
+use crate::oracle::job_queues::{QUEUES, QueueIntent};
 use crate::oracle::ledgers::LEDGERS;
 use crate::rng::SimRng;
-use anser_model::RingVersion;
+use anser_model::{Key, RingVersion};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 use std::rc::Rc;
 
@@ -24,6 +28,14 @@ const SCRIPTS_PER_TURN_MAX: u64 = 2;
 const PATIENCE_US: (u64, u64) = (300 * MS, 4 * SECOND);
 /// All calls turn to another ledger at this interval.
 const FOCUS_US: u64 = 1500 * MS;
+/// A gateway with this many tasks gets no further requests on job queues, as if all its workers were waiting.
+const WORKERS_MAX: usize = 4;
+/// One in this many runs has elements that fill a receiver's share. Their proposals are slow to simulate.
+const HUGE_RUNS_ONE_IN: u64 = 4;
+/// Probability, per million, that a turn in such a run pushes and pops one.
+const HUGE_TURNS: u64 = 12_000;
+/// Probability, per million, that a push of a gateway is marked as a move.
+const MOVES: u64 = 150_000;
 
 /// Starts some calls at a node, and schedules its next turn, until the faults end.
 pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
@@ -35,6 +47,9 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
     let node = &cluster.nodes[n];
     if !node.up || node.paused {
         return;
+    }
+    if cluster.profile.has_queues {
+        return work_on_queues(cluster, n, &mut rng);
     }
     let hot = (cluster.now() / FOCUS_US) as usize % LEDGERS;
     if cluster.profile.has_streams {
@@ -52,6 +67,44 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
         for _ in 0..rng.below(SCRIPTS_PER_TURN_MAX + 1) {
             process
                 .submit(CallProgram::on_expiring_keys(&mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
+        }
+    });
+}
+
+/// Whether the job queues of this run get elements that fill a receiver's share.
+pub(crate) fn has_huge_elements(cluster: &Cluster) -> bool {
+    cluster.seed.is_multiple_of(HUGE_RUNS_ONE_IN)
+}
+
+/// The keys of the job queues.
+pub(crate) fn queue_keys(cluster: &Cluster) -> Vec<Key> {
+    let oracle = &cluster.oracle;
+    (0..QUEUES).map(|queue| oracle.slots[oracle.job_queues().slot(queue)].key.clone()).collect()
+}
+
+/// Starts some concurrent requests on job queues at a member.
+fn work_on_queues(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
+    if !cluster.oracle.is_member(n) {
+        return;
+    }
+    let now = cluster.now();
+    let stages = if has_huge_elements(cluster) && rng.chance(HUGE_TURNS) {
+        // The first pop fills the gateway's share, so the others must wait for its confirmation.
+        let sizes = [HUGE_BYTES, SMALL_BYTES, SMALL_BYTES];
+        let pops = vec![QueueIntent::pop(HUGE_QUEUE, 1); sizes.len()];
+        vec![vec![QueueIntent::push(HUGE_QUEUE, &sizes, rng)], pops]
+    } else {
+        let count = rng.between(1, CALLS_PER_TURN_MAX);
+        let random = |_| {
+            let intent = QueueIntent::random(now, rng);
+            QueueIntent { is_move: intent.command.stores_data() && rng.chance(MOVES), ..intent }
+        };
+        vec![(0..count).map(random).collect()]
+    };
+    let keys = queue_keys(cluster);
+    run(cluster, n, |process| {
+        if process.tasks() < WORKERS_MAX {
+            process.work_on(&keys, stages);
         }
     });
 }
@@ -75,6 +128,8 @@ pub(crate) fn run(cluster: &mut Cluster, n: usize, event: impl FnOnce(&mut Proce
     process.wiring().now = node.now(at);
     process.wiring().at = at;
     process.wiring().is_healed = cluster.is_healed;
+    process.wiring().is_member = cluster.oracle.is_member(n);
+    process.wiring().protocol = node.disk.min_version();
     event(&mut process);
     process.poll();
     let wakes_at = process.wiring().wakes_at.map(|tick| node.when(tick).max(at + 1));
@@ -84,6 +139,12 @@ pub(crate) fn run(cluster: &mut Cluster, n: usize, event: impl FnOnce(&mut Proce
         cluster.schedule.at(wakes_at, Job::CallsResume { node: n, boot: process.boot, reply: None });
     }
     process.wiring().situations.drain(..).for_each(|situation| cluster.recorder.sometimes(situation));
+    for rid in process.wiring().refused_rids.drain(..) {
+        observe_failure(&mut cluster.oracle, &mut cluster.recorder, rid);
+    }
+    for ending in process.wiring().endings.drain(..) {
+        observe_ending(&mut cluster.oracle, &mut cluster.recorder, ending);
+    }
     for (seq, deadline, request) in process.wiring().outbox.drain(..) {
         cluster.recorder.log(|| format!("the calls of node {n} send {seq}: {request:?}"));
         let node = &cluster.nodes[n];

@@ -6,6 +6,7 @@ mod collections;
 mod delivery;
 mod feeds;
 mod groups;
+pub(crate) mod job_queues;
 mod registers;
 mod sites;
 mod snapshots;
@@ -22,11 +23,13 @@ use crate::rng::SimRng;
 use anser_model::operation::{Command, KeyCommand};
 use anser_model::{Context, Level};
 use anser_proto::client::ClientRequest;
+use anser_proto::retry::{ConfirmationQueue, DueConfirmations};
 pub(crate) use clock::{Clocks, SamplingRound};
 pub(crate) use collections::{CollectionClient, CollectionRequest};
-pub(crate) use delivery::{Awaited, Delivery, DeliveryPlan, Workload};
+pub(crate) use delivery::{Awaited, Delivery, DeliveryPlan, RegisterName, Workload};
 pub(crate) use feeds::{Consumer, RoundStart};
 pub(crate) use groups::{KeyRange, RangeProgress, WatchClient, WatchRound, Watching};
+use job_queues::QueueClient;
 pub(crate) use registers::{
     RegisterClient, RegisterIntent, RegisterOperation, Seen, is_counter, put, typed_form, unique_value,
 };
@@ -143,6 +146,11 @@ pub(crate) struct Client {
     pub registers: Option<RegisterClient>,
     /// Set if the client works only on paged collections.
     pub collections: Option<CollectionClient>,
+    /// Set if the client works only on job queues.
+    pub queues: Option<QueueClient>,
+    /// The confirmations that it owes, if its SDK has replies kept, and those of the request in flight.
+    pub confirmations: Option<ConfirmationQueue<RegisterName, ()>>,
+    pub confirming: Option<DueConfirmations<RegisterName, ()>>,
     /// Set if the client works on typed keys. Its plain operations are then only scripted blind writes.
     pub typed: Option<TypedClient>,
     /// The transaction in flight, and a scripted one that runs next.
@@ -181,6 +189,9 @@ impl Client {
             tally: Tally::default(),
             registers: None,
             collections: None,
+            queues: None,
+            confirmations: None,
+            confirming: None,
             typed: None,
             transaction: None,
             program: None,
@@ -196,10 +207,16 @@ impl Client {
         self.tally.failures += u64::from(!has_succeeded);
     }
 
-    /// Whether no operation is running or scripted.
+    /// The virtual time at which it must next send confirmations, if it owes any.
+    pub fn confirms_at(&self) -> Option<u64> {
+        Some(self.confirmations.as_ref()?.next_due()?.0)
+    }
+
+    /// Whether no operation is running or scripted, and no confirmation is owed.
     pub fn is_idle(&self) -> bool {
         self.delivery.is_none()
             && self.collections.as_ref().is_none_or(|client| client.script.is_empty())
+            && self.confirms_at().is_none()
             && self.script.is_empty()
             && self.transaction.is_none()
             && self.program.is_none()

@@ -76,13 +76,16 @@ pub(crate) struct Cluster {
     pub loses_all_notices: bool,
 }
 
-/// Sometimes puts initial members on the previous protocol version. Spare nodes always run the newest, since
-/// they may join after the upgrade.
+/// Sometimes puts initial members on one of the older protocol versions that a node accepts. Spare nodes
+/// always run the newest, since they may join after the upgrade.
 fn begin_upgrade(nodes: &mut [Node], rng: &mut SimRng) {
     if rng.chance(UPGRADES) {
+        let mut older = Version::ALL.to_vec();
+        older.retain(|version| (Version::OLDEST..Version::NEWEST).contains(version));
+        let version = older[rng.index(older.len())];
         for node in nodes {
             if rng.chance(OLD_NODES) {
-                node.protocol = Version::OLDEST;
+                node.protocol = version;
             }
         }
     }

@@ -18,6 +18,7 @@ mod relays;
 mod rounds;
 mod sites;
 mod slowdowns;
+pub(crate) mod space;
 mod stale_directories;
 mod stutter;
 mod targeted_loss;
@@ -58,6 +59,8 @@ pub(crate) struct Faults {
     spared_until: u64,
     /// The end of the latest partial cut. They do not overlap, so that a way around the cut remains.
     partial_cut_until: u64,
+    /// Whether a majority has been away. One such outage takes most of a run.
+    has_had_outage: bool,
     pub write: WriteFault,
     pub relay: RelayFault,
     pub round: RoundFault,
@@ -99,6 +102,8 @@ impl Faults {
             }
             Kind::LongCrash => self.long_crash(cluster, rng),
             Kind::ReplicasDown => crashes::crash_replicas(cluster, rng),
+            Kind::MajorityOutage => self.remove_majority(cluster, rng),
+            Kind::LowMajority => space::fill_majority(cluster, rng),
             Kind::PowerLoss => sites::cut_power(cluster, rng),
             Kind::LogDamage => log_damage::inject(cluster, n, rng),
             Kind::Partition | Kind::LongPartition | Kind::OneWay | Kind::ClientCut => {
@@ -197,9 +202,7 @@ impl Faults {
                 cluster.recorder.sometimes_if(Situation::StoppedFull, !cluster.nodes[n].disk.takes_writes());
                 cluster.restart_if_stopped(n);
             }
-            Undo::LowDiskSpace(n) => {
-                disks::publish_disk_space(cluster, n, anser_machine::DiskSpace::default())
-            }
+            Undo::LowDiskSpace(n) => space::publish(cluster, n, anser_machine::DiskSpace::default()),
             Undo::Clock(n) => cluster.nodes[n].repair_clock(),
             Undo::Congestion(end) => cluster.network.congestion[end] = Congestion::default(),
             Undo::Slowdown => self.slowdowns.end(cluster),

@@ -6,9 +6,11 @@ mod collections;
 mod consensus;
 mod cuts;
 pub(crate) mod facts;
+mod failures;
 mod feeds;
 mod gossip;
 mod holes;
+pub(crate) mod job_queues;
 pub(crate) mod losses;
 pub(crate) mod merkle;
 mod mints;
@@ -31,10 +33,13 @@ use crate::profile::Profile;
 use crate::recorder::{Invariant, Recorder, Situation};
 use anser_machine::{ChannelCount, Count, RegisterCount, TicketEnd, UpdateCount};
 use anser_model::{Key, KeyspaceId};
+use anser_proto::client::{Failure, Outcome};
+use anser_proto::objection::Objection;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal, Role};
 use collections::PagedKeys;
 use consensus::Consensus;
+pub(crate) use failures::observe_failure;
 use gossip::Announcements;
 use holes::Holes;
 use mints::Mints;
@@ -110,6 +115,10 @@ impl Observers {
         if view.nodes[n].hosts[actor].disk_failed && envelope.from.role == Role::Replica {
             view.recorder
                 .verify(Invariant::FailedDisksStopShards, failed_disks_stop_shards::check_sent(envelope));
+        }
+        if let Body::ClientReply(reply) = &envelope.body {
+            let refusal = Outcome::Failed(Failure::Declined(Objection::ExtensionUnsupported));
+            view.recorder.sometimes_if(Situation::ExtensionRefused, reply.outcome == refusal);
         }
         if let Body::Refused(Refusal::DiskFull) = envelope.body {
             view.recorder.sometimes(Situation::RefusedLowSpace);

@@ -12,6 +12,7 @@ mod guarantees;
 mod hints;
 mod history;
 mod holes;
+pub(crate) mod job_queues;
 pub(crate) mod keys;
 pub(crate) mod ledgers;
 mod losses;
@@ -40,7 +41,7 @@ pub(crate) use gaps::{Cause, Gap};
 pub(crate) use guarantees::{Guarantee, min_required};
 pub(crate) use history::{KeyHistory, WriteHistory, WriteOutcome};
 pub(crate) use registers::{
-    Lineage, OpenRound, Phase, ProposalHistory, Registers, RequestHistory, RunHistory, Subject,
+    KeptReply, Lineage, OpenRound, Phase, ProposalHistory, Registers, RequestHistory, RunHistory, Subject,
 };
 pub(crate) use ring_history::{Removal, RingHistory};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -90,6 +91,8 @@ pub(crate) struct Oracle {
     pub types: Types,
     /// The history of the paged collections, in a profile that has them.
     pub collections: Option<collections::Collections>,
+    /// The history of the job queues, in a profile that has them.
+    pub job_queues: Option<job_queues::JobQueues>,
     pub snapshots: snapshots::Snapshots,
     /// Whether clock skew has always stayed within the nodes' tolerance.
     pub clocks_agree: bool,
@@ -188,6 +191,7 @@ impl Oracle {
             registers: Registers::default(),
             types: Types::default(),
             collections: None,
+            job_queues: None,
             snapshots: snapshots::Snapshots::default(),
             clocks_agree: true,
             may_have_sole_replicas: false,

@@ -8,6 +8,7 @@ mod conditions;
 mod expiry;
 mod feeds;
 pub(crate) mod init;
+mod job_queues;
 mod ledgers;
 mod races;
 mod recovery;
@@ -83,7 +84,7 @@ fn run_phases(world: &mut World) {
     } else {
         run_each(world, &[recovery::recover]);
     }
-    let final_checks: [fn(&mut World); 9] = [
+    let final_checks: [fn(&mut World); 10] = [
         channels::check_channels,
         watches::check_watches,
         feeds::check_mirrors,
@@ -91,6 +92,7 @@ fn run_phases(world: &mut World) {
         snapshots::check_snapshots,
         streams::check_streams,
         collections::check_collections,
+        job_queues::check_queues,
         availability::check_availability,
         availability::check_final_state,
     ];

@@ -66,6 +66,8 @@ pub struct Profile {
     pub(crate) has_collections: bool,
     /// Whether those collections are streams, on which the calls work too, instead of on the ledgers.
     pub(crate) has_streams: bool,
+    /// Whether the clients of linearizable keyspaces and the gateways work on job queues instead.
+    pub(crate) has_queues: bool,
     /// Whether additional clients take and read snapshots of the linearizable keyspaces. The ledgers are then
     /// paged.
     pub(crate) has_snapshots: bool,
@@ -91,9 +93,9 @@ impl Profile {
         Profile { faults_ms, ..self }
     }
 
-    /// Whether each node's gateway combines calls into batches.
+    /// Whether each node's gateway combines calls into batches, or serves the workers of job queues.
     pub(crate) fn has_calls(&self) -> bool {
-        self.has_transactions || self.has_collections
+        self.has_transactions || self.has_collections || self.has_queues
     }
 
     /// Whether the clients sample the nodes' clocks from the start.

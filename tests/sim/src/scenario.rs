@@ -9,6 +9,7 @@ mod commands;
 mod format;
 mod names;
 mod network;
+mod queues;
 mod registers;
 mod script;
 mod topology;
@@ -138,6 +139,7 @@ fn quiet_profile(options: &ClusterOptions) -> Profile {
         has_groups: false,
         has_collections: false,
         has_streams: false,
+        has_queues: false,
         has_snapshots: false,
         has_feeds: false,
         has_exact_clocks: false,

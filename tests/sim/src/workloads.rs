@@ -9,6 +9,8 @@ mod collections;
 mod env;
 mod feeds;
 pub(crate) mod history;
+mod job_queues;
+pub(crate) mod kept_replies;
 mod pages;
 mod plain;
 mod ranges;
@@ -59,8 +61,13 @@ pub(crate) struct Workloads {
 impl Workloads {
     /// Starts a client's next request, if it has one.
     pub fn begin(&mut self, cluster: &mut Cluster, faults: &mut Faults, c: usize) {
-        let Some(plan) = self.next_plan(cluster, c) else { return };
         let at = cluster.now();
+        let Some(plan) = self.next_plan(cluster, c) else {
+            if let Some(confirms_at) = cluster.client(c).confirms_at() {
+                cluster.wake_client_after(c, confirms_at - at);
+            }
+            return;
+        };
         let client = cluster.client(c);
         client.delivery = Some(Delivery::new(plan, at, client.requests_sent + 1));
         match sites::begin(cluster, c) {
@@ -102,12 +109,19 @@ impl Workloads {
                 collections::restamp(&mut Env::of(cluster, c), node_ms);
                 self.proceed(cluster, faults, c);
             }
+            RetryStep::Reissue { node_ms } if delivery.plan.workload == Workload::Queues => {
+                job_queues::reissue(&mut Env::of(cluster, c), node_ms);
+                self.proceed(cluster, faults, c);
+            }
+            RetryStep::Restamp { node_ms } => {
+                kept_replies::restamp(&mut Env::of(cluster, c), node_ms);
+                self.proceed(cluster, faults, c);
+            }
             RetryStep::Reissue { node_ms } => {
                 let delay = plain::abandon_write(&mut Env::of(cluster, c), node_ms);
                 in_flight(cluster, c).driver.delay_reissue(delay);
                 self.proceed(cluster, faults, c);
             }
-            RetryStep::Restamp { .. } => unreachable!("no client has its reply kept"),
             RetryStep::GiveUp(error) => self.end_request(cluster, c, Err(error)),
         }
     }
@@ -130,19 +144,22 @@ impl Workloads {
         let delay_us = std::mem::take(&mut delivery.plan.delay_us);
         let workload = delivery.plan.workload;
         let env = &mut Env::of(cluster, c);
-        let request = match workload {
+        let mut request = match workload {
             Workload::Plain => plain::next_attempt(env, retry),
             Workload::CopyKey => sites::copy_request(cluster, c),
             Workload::Registers => registers::next_attempt(env, retry),
             Workload::Transactions => transactions::next_attempt(env, retry),
             Workload::Types => types::next_attempt(env.client),
             Workload::Collections => collections::next_attempt(env, retry),
+            Workload::Queues => job_queues::next_attempt(env, retry),
+            Workload::Confirmations => kept_replies::next_attempt(env.client),
             Workload::Scans => self.scanner.next_attempt(env),
             Workload::Ranges => self.ranges.next_attempt(),
             Workload::Snapshots => snapshots::next_attempt(env.client),
             Workload::Feeds => feeds::next_attempt(env.client),
             Workload::Watches | Workload::ParkedWait => watches::next_attempt(env.client),
         };
+        kept_replies::extend(cluster.client(c), &mut request);
         cluster.client(c).clocks.attempted_at = at;
         let timeout = await_reply(cluster, c, Awaited::Reply { node: n, seq }, slice);
         let node = cluster.nodes[n].id();
@@ -226,8 +243,8 @@ impl Workloads {
         let Some(delivery) = &client.delivery else { return };
         let workload = delivery.plan.workload;
         let is_current = delivery.awaited == Awaited::Reply { node: from, seq };
-        let is_open =
-            matches!(workload, Workload::Registers | Workload::Transactions) && seq >= delivery.first_seq;
+        let is_open = matches!(workload, Workload::Registers | Workload::Transactions | Workload::Queues)
+            && seq >= delivery.first_seq;
         if !is_current && !is_open {
             return;
         }
@@ -247,6 +264,7 @@ impl Workloads {
             Workload::Plain => plain::drops_ack(env, &attempt).then_some(0),
             Workload::Registers => registers::observe_reply(env, &attempt),
             Workload::Transactions => transactions::loses_reply(env, &attempt),
+            Workload::Queues => job_queues::observe_reply(env, &attempt),
             _ => None,
         };
         if let Some(us) = lost_us {
@@ -272,9 +290,10 @@ impl Workloads {
 
     /// Passes the driver's result to the workload, which checks it, and schedules the next request.
     fn end_request(&mut self, cluster: &mut Cluster, c: usize, result: Result<Outcome, OpError>) {
-        let delivery = cluster.client(c).delivery.take().expect("a request in flight");
+        let mut delivery = cluster.client(c).delivery.take().expect("a request in flight");
         let copy = sites::on_result(cluster, c, &result);
         let env = &mut Env::of(cluster, c);
+        kept_replies::queue_confirmations(env, &mut delivery, &result);
         let pause_us = match delivery.plan.workload {
             Workload::Plain => plain::end(env, result),
             Workload::CopyKey => env.client.think_us(),
@@ -282,6 +301,8 @@ impl Workloads {
             Workload::Transactions => transactions::end(env, result),
             Workload::Types => types::end(env, result),
             Workload::Collections => collections::end(env, result),
+            Workload::Queues => job_queues::end(env, result),
+            Workload::Confirmations => kept_replies::end(env, result.is_err()),
             Workload::Scans => self.scanner.end(env, result),
             Workload::Ranges => self.ranges.end(env, result),
             Workload::Snapshots => snapshots::end(env, result),
@@ -325,6 +346,12 @@ impl Workloads {
         if env.client.registers.is_some() {
             return transactions::begin(env).or_else(|| registers::begin(env));
         }
+        if let Some(plan) = kept_replies::begin(env) {
+            return Some(plan);
+        }
+        if env.client.queues.is_some() {
+            return job_queues::begin(env);
+        }
         if env.client.collections.is_some() {
             return collections::begin(env);
         }
@@ -350,9 +377,13 @@ fn await_reply(cluster: &mut Cluster, c: usize, reply: Awaited, slice: Duration)
     let left = delivery.driver.left(delivery.elapsed(at));
     // Any client may get a scripted transaction, but no SDK with the older timeouts can send one.
     let is_transaction = delivery.plan.workload == Workload::Transactions;
+    let keeps_open = match &client.registers {
+        Some(registers) => is_transaction || !registers.is_released,
+        None => delivery.plan.workload == Workload::Queues,
+    };
     let (wait, timeout) = match &client.registers {
         Some(registers) if registers.gateway.is_some() => (left, left),
-        Some(registers) if is_transaction || !registers.is_released => {
+        _ if keeps_open => {
             delivery.keeps_open = true;
             let patience = AttemptLimits::new(delivery.plan.bytes, slice, left);
             (patience.left(Duration::ZERO, Duration::MAX), patience.timeout)

@@ -2,7 +2,9 @@
 
 use super::Record;
 use super::program::{CallProgram, number_of};
-use super::requests::{Wiring, send_all, sleep};
+use super::requests::{Wiring, confirm, send_all, sleep};
+use super::workers;
+use crate::oracle::job_queues::QueueIntent;
 use crate::oracle::ledgers::{CallFate, CallHistory, LEDGERS, WatchedLedger, ledger_key};
 use crate::recorder::Situation;
 use crate::rng::SimRng;
@@ -12,7 +14,7 @@ use anser_machine::Now;
 use anser_model::operation::{
     Command, Environment, Expiry, KeyCommand, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
 };
-use anser_model::{Hlc, KeyspaceName};
+use anser_model::{Hlc, Key, KeyspaceName};
 use anser_proto::Tick;
 use anser_proto::retry::{Cause, OpError};
 use anser_proto::transaction::{Part, PartError, TransactionDriver};
@@ -84,9 +86,21 @@ impl Process {
         self.gateway.wiring.borrow_mut()
     }
 
-    /// Whether no call waits or runs.
+    /// Whether no call waits or runs, and no confirmation is owed.
     pub fn is_idle(&self) -> bool {
-        self.tasks.is_empty() && self.queues.is_empty()
+        self.tasks.is_empty() && self.queues.is_empty() && self.wiring().confirmations.next_due().is_none()
+    }
+
+    /// The number of tasks that wait for a reply or a timer.
+    pub fn tasks(&self) -> usize {
+        self.tasks.len()
+    }
+
+    /// Starts stages of concurrent requests on the job queues that have these keys.
+    pub fn work_on(&mut self, keys: &[Key], stages: Vec<Vec<QueueIntent>>) {
+        let wiring = Rc::clone(&self.gateway.wiring);
+        let keys = keys.to_vec();
+        self.tasks.push(Box::pin(async move { workers::work(&wiring, &keys, stages).await }));
     }
 
     /// Draws a program on streams, which refers to the entries that recent calls have seen.
@@ -153,8 +167,13 @@ impl Process {
         loop {
             self.tasks.retain_mut(|task| task.as_mut().poll(context).is_pending());
             let separated = self.gateway.separated.take();
-            if separated.is_empty() {
+            let due = self.wiring().take_due_confirmations();
+            if separated.is_empty() && due.is_empty() {
                 return;
+            }
+            for confirmations in due {
+                let wiring = Rc::clone(&self.gateway.wiring);
+                self.tasks.push(Box::pin(async move { confirm(&wiring, confirmations).await }));
             }
             for call in separated {
                 let gateway = self.gateway.clone();

@@ -1,7 +1,11 @@
 //! The attempts of a client's request in flight, in every workload.
 
+use anser_model::{Key, KeyspaceName};
 use anser_proto::retry::{RetryDriver, RetryKind, RetryRoute};
 use std::time::Duration;
+
+/// A key of a linearizable keyspace.
+pub(crate) type RegisterName = (KeyspaceName, Key);
 
 /// The workload that builds a request and checks its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +17,9 @@ pub(crate) enum Workload {
     Transactions,
     Types,
     Collections,
+    Queues,
+    /// The confirmation of kept replies that no other request has carried.
+    Confirmations,
     Scans,
     Ranges,
     Snapshots,
@@ -59,13 +66,24 @@ pub(crate) struct Delivery {
     pub awaited: Awaited,
     /// Whether attempts stay open after their timeouts.
     pub keeps_open: bool,
+    /// The register that has been asked to keep the reply, if any.
+    pub kept_by: Option<RegisterName>,
 }
 
 impl Delivery {
     pub fn new(plan: DeliveryPlan, started: u64, first_seq: u64) -> Delivery {
         let route = RetryRoute::unmeasured(plan.candidates.len());
         let driver = RetryDriver::new(plan.kind, plan.bytes, Duration::from_micros(plan.timeout_us), route);
-        Delivery { plan, driver, started, first_seq, attempts: 0, awaited: Awaited::Pause, keeps_open: false }
+        Delivery {
+            plan,
+            driver,
+            started,
+            first_seq,
+            attempts: 0,
+            awaited: Awaited::Pause,
+            keeps_open: false,
+            kept_by: None,
+        }
     }
 
     /// The time since the request's start.

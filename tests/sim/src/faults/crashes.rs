@@ -1,6 +1,6 @@
 //! Crashes that are long, or that choose their nodes.
 
-use super::{Faults, cuts, disks};
+use super::{Faults, cuts, disks, space};
 use crate::cluster::Cluster;
 use crate::job::Job;
 use crate::kernel::{MS, SECOND};
@@ -11,6 +11,8 @@ use anser_proto::Version;
 
 /// Minimum downtime of a long crash.
 const LONG_CRASH_US: u64 = 100 * SECOND;
+/// The range of a majority's outage. It exceeds the ten seconds for which a key remembers its results.
+const OUTAGE_US: (u64, u64) = (12 * SECOND, 25 * SECOND);
 
 impl Faults {
     /// Stops one replica of a key for a long time, usually while a second loses its directory and needs it
@@ -29,6 +31,24 @@ impl Faults {
         let lost = if nodes.len() > 1 && rng.chance(800_000) { Some(nodes[1]) } else { None };
         self.until = self.until.max(cluster.now() + lag_us + us + 5 * SECOND);
         cluster.schedule.after(lag_us - 1, Job::LongCrash { node: nodes[0], us, lost });
+    }
+
+    /// Stops or isolates most replicas of the busy job queue, once in a run. The gateways of isolated nodes
+    /// survive.
+    pub(super) fn remove_majority(&mut self, cluster: &mut Cluster, rng: &mut SimRng) {
+        if std::mem::replace(&mut self.has_had_outage, true) {
+            return;
+        }
+        cluster.recorder.count_fault(Injected::MajorityOutage);
+        let us = rng.between(OUTAGE_US.0, OUTAGE_US.1);
+        self.until = self.until.max(cluster.now() + us + 2 * SECOND);
+        for n in space::queue_majority(cluster, rng) {
+            if rng.chance(400_000) {
+                self.stop_for_long(cluster, n, us, None);
+            } else {
+                cuts::isolate(cluster, &[n], us);
+            }
+        }
     }
 
     /// Keeps node `n` down for `us` microseconds. Node `lost`, if any, loses its directory at the same time.

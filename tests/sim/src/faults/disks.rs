@@ -1,5 +1,6 @@
 //! Slow, full, failing and corrupt disks, and lost data directories.
 
+use super::space::{self, LOW_SPACE_BYTES};
 use crate::actor::SHARDS;
 use crate::cluster::Cluster;
 use crate::disk::FreeSpace;
@@ -9,10 +10,8 @@ use crate::oracle::DirectoryState;
 use crate::profile::Kind;
 use crate::recorder::Injected;
 use crate::rng::SimRng;
-use anser_machine::{Damage, DamagedPart, Fact, SpaceLevel};
+use anser_machine::{Damage, DamagedPart, SpaceLevel};
 
-/// Upper bound on the free space that a nearly full disk reports for compaction.
-const LOW_SPACE_BYTES: u64 = 40_000;
 /// The probability, per million, that restorable damage hits a catalogue as well as a volume.
 const IN_CATALOGUE: u64 = 500_000;
 
@@ -52,7 +51,7 @@ pub(super) fn inject(cluster: &mut Cluster, kind: Kind, n: usize, rng: &mut SimR
                 7..9 => SpaceLevel::Full,
                 _ => SpaceLevel::Enough,
             };
-            publish_disk_space(
+            space::publish(
                 cluster,
                 n,
                 anser_machine::DiskSpace { level, free_bytes: rng.below(LOW_SPACE_BYTES) },
@@ -85,13 +84,6 @@ fn find_bad_table(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
     }
     // Restart the node if a shard does not serve by then.
     cluster.undo_after(rng.wait(SECOND), Undo::Restart(n));
-}
-
-/// Publishes a disk space level on node `n`.
-pub(super) fn publish_disk_space(cluster: &mut Cluster, n: usize, space: anser_machine::DiskSpace) {
-    if cluster.nodes[n].up {
-        cluster.publish(n, &Fact::DiskSpaceChanged(space));
-    }
 }
 
 /// Fills a disk: it accepts only a few more puts, or fails its syncs.

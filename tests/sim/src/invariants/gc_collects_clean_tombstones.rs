@@ -1,5 +1,5 @@
 //! I-36: tombstone GC removes only clean tombstones that are older than the GC floor. A value, even an
-//! expired one, and a promise above the proposal's ballot are never removed.
+//! expired one, a kept reply and a promise above the proposal's ballot are never removed.
 
 use super::short_proposal;
 use anser_model::Hlc;
@@ -12,6 +12,8 @@ pub(crate) fn check(n: usize, register: &Register, floor: Hlc) -> Result<(), Str
         "has a value"
     } else if register.pending().is_some() {
         "has an intent or a record"
+    } else if register.accepted().is_some_and(|proposal| proposal.kept_replies() > 0) {
+        "keeps a reply"
     } else if register.promised() != id.ballot {
         "has promised a higher ballot"
     } else if register.newest() > floor {

@@ -31,7 +31,7 @@ pub(crate) fn check_proposed(
     request: &Request,
     replies: &[Reply],
 ) -> Result<(), String> {
-    let requests = [Request { retry: false, ..request.clone() }];
+    let requests = [Request { retry: false, extension: None, ..request.clone() }];
     if twin.register.is_empty() {
         twin.register.propose(&PROPOSER, None, &[]);
     }

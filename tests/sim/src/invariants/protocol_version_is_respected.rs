@@ -4,6 +4,7 @@
 use anser_proto::client::ClientRequest;
 use anser_proto::gateway::GatewayRequest;
 use anser_proto::gossip::Gossip;
+use anser_proto::register::{RegisterAction, RegisterReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Version};
@@ -26,6 +27,15 @@ fn since(body: &Body) -> Version {
             ReplicaRequest::PollShard(_) | ReplicaRequest::ListChanges(_) | ReplicaRequest::LookUpChanges(_),
         )
         | Body::Replicated(ReplicaReply::Polled(_) | ReplicaReply::Changes(_)) => Version::SIX,
+        Body::ForwardExecute(execute) | Body::Detour(execute) if execute.request.extension.is_some() => {
+            Version::SEVEN
+        }
+        Body::Replicate(ReplicaRequest::Register(request))
+            if matches!(request.action, RegisterAction::AcceptFromReserve { .. }) =>
+        {
+            Version::SEVEN
+        }
+        Body::Replicated(ReplicaReply::Register(RegisterReply::VotedWithoutRoom { .. })) => Version::SEVEN,
         _ => Version::OLDEST,
     }
 }
@@ -55,6 +65,15 @@ pub fn check_stream(oldest: Version) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!("a stream was stored while a member runs {oldest}"))
+    }
+}
+
+/// I-320: checks a proposal that keeps a reply. `oldest` is the lowest version of any member.
+pub fn check_kept_reply(oldest: Version) -> Result<(), String> {
+    if oldest >= Version::SEVEN {
+        Ok(())
+    } else {
+        Err(format!("a reply was kept while a member runs {oldest}"))
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A state counts as decided once a replica confirms it to its coordinator, after a round or a fast read.
 
-use super::View;
+use super::{View, consensus};
 use crate::invariants::{
     paging_is_invisible, protocol_version_is_respected, requests_apply_once, trees_are_complete,
 };
@@ -193,14 +193,15 @@ fn observe_root<'a>(
         let is_install = matches!(request.page_command(), Some(PageCommand::Install { .. }));
         view.recorder
             .sometimes_if(Situation::InstalledUnderIntent, is_install && register.pending().is_some());
-        if request.page_command().is_some() {
+        if request.page_command().is_some() || request.only_confirms() {
             continue;
         }
         if let Some((rid, index)) = twin.applied.iter().find(|(rid, _)| *rid == request.rid) {
             if *key == queue_key()
                 && let [reply] = replies.as_slice()
             {
-                let is_large = reply.payload_bytes() >= QUEUE_VALUE_BYTES;
+                // A kept reply has no short record.
+                let is_large = request.keeping().is_none() && reply.payload_bytes() >= QUEUE_VALUE_BYTES;
                 view.recorder.sometimes_if(Situation::LargeDeliveryRepeated, is_large);
                 let first = &history(view).checked[rid][*index];
                 let result = requests_apply_once::check_repeated(rid, first, replies);
@@ -221,6 +222,7 @@ fn observe_root<'a>(
         let result = paging_is_invisible::check_proposed(&mut twin, request, replies);
         view.recorder.verify(Invariant::PagingIsInvisible, result);
     }
+    consensus::check_kept_replies(view, register.accepted().expect("a proposal"));
     if is_stream(key)
         && let Some(entry) = register.entry()
     {

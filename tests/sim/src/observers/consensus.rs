@@ -1,11 +1,11 @@
 //! Observes the consensus on registers: follows proposals and votes in the replicas' messages and appends,
 //! and checks their invariants.
 
-use super::{View, transactions};
+use super::{View, job_queues, transactions};
 use crate::actor::SHARDS;
 use crate::invariants::{
-    decided_proposals_are_extended, gc_collects_clean_tombstones, proposal_ids_are_unique, quorums_are_valid,
-    requests_apply_once, revisions_grow, short_proposal,
+    decided_proposals_are_extended, gc_collects_clean_tombstones, proposal_ids_are_unique,
+    protocol_version_is_respected, quorums_are_valid, requests_apply_once, revisions_grow, short_proposal,
 };
 use crate::kernel::SECOND;
 use crate::oracle::{OpenRound, Phase, Subject};
@@ -26,7 +26,7 @@ const ROUND_US_MAX: u64 = 60 * SECOND;
 #[derive(Debug)]
 enum Asked {
     Propose(Batch),
-    Vote(Phase),
+    Vote { phase: Phase, may_use_reserve: bool },
 }
 
 /// The content of a `Propose` request.
@@ -115,7 +115,9 @@ impl Consensus {
         let Some(slot) = view.oracle.find_slot(request.place.keyspace, &request.key) else { return };
         let epoch = envelope.ring_version;
         let gc_generation = request.place.gc_generation;
-        let vote = |subject| Asked::Vote(Phase { slot, subject, epoch, gc_generation });
+        let may_use_reserve = matches!(request.action, RegisterAction::AcceptFromReserve { .. });
+        let vote =
+            |subject| Asked::Vote { phase: Phase { slot, subject, epoch, gc_generation }, may_use_reserve };
         let asked = match &request.action {
             RegisterAction::Propose { requests, learned, .. } => {
                 let learned =
@@ -146,14 +148,16 @@ impl Consensus {
                 begin_round(view, n, &batch, Subject::Proposal(*id), *gc_generation);
             }
             (
-                Some(Asked::Vote(phase)),
+                Some(Asked::Vote { phase, may_use_reserve }),
                 RegisterReply::Voted { promised, .. } | RegisterReply::VotedWithoutRoom { promised, .. },
             ) => {
                 if *promised == phase.subject.ballot() {
+                    let is_low = matches!(reply, RegisterReply::VotedWithoutRoom { .. });
+                    view.recorder.sometimes_if(Situation::AcceptedFromReserve, is_low && may_use_reserve);
                     observe_vote(view, n, phase);
                 } else {
                     // The rejection of a repeated request may overtake a vote that still awaits its sync.
-                    self.asked.insert(request, Asked::Vote(phase));
+                    self.asked.insert(request, Asked::Vote { phase, may_use_reserve });
                 }
             }
             (_, RegisterReply::OwnerChanged) => view.recorder.sometimes(Situation::OwnerChanged),
@@ -167,6 +171,16 @@ fn see_proposal(view: &mut View<'_>, slot: usize, proposal: &Proposal, before: O
     let result = proposal_ids_are_unique::check(lineage, proposal);
     lineage.see(proposal, before.map(Register::accepted_id).unwrap_or_default());
     view.recorder.verify(Invariant::ProposalIdsAreUnique, result);
+    check_kept_replies(view, proposal);
+}
+
+/// Checks that every member can read a proposal with kept replies.
+pub(super) fn check_kept_replies(view: &mut View<'_>, proposal: &Proposal) {
+    if proposal.kept_replies() > 0 {
+        let oldest = view.oracle.members().into_iter().map(|n| view.nodes[n].protocol).min();
+        let result = protocol_version_is_respected::check_kept_reply(oldest.expect("a cluster has members"));
+        view.recorder.verify(Invariant::ProtocolVersionIsRespected, result);
+    }
 }
 
 /// Observes a new proposal of node `n`.
@@ -188,10 +202,14 @@ fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId
     }
     let slot = batch.slot;
     let is_batched = results.len() > 1;
+    view.oracle.registers.lineage(slot).report(id, batch.learned, results);
+    if view.profile.has_queues {
+        job_queues::observe_proposed(view, slot, id, &batch.requests, verdicts);
+    }
     let lineage = view.oracle.registers.lineage(slot);
-    lineage.report(id, batch.learned, results);
     let history = lineage.proposals.get_mut(&id).expect("a reported proposal");
     history.steps = steps;
+    history.proposed_at = view.recorder.now();
     history.was_read_as_absent =
         batch.requests.iter().zip(verdicts).any(|(request, verdict)| is_read_of_absent_key(request, verdict));
     let checks = [
@@ -232,6 +250,8 @@ fn observe_verdict(view: &mut View<'_>, request: &Request, verdict: &Verdict) {
     view.recorder
         .sometimes_if(Situation::RetryTooOld, request.retry && matches!(verdict, Verdict::TooOld { .. }));
     view.recorder.sometimes_if(Situation::FirstAttemptOvertaken, !request.retry && known.was_retried);
+    view.recorder.sometimes_if(Situation::PopWithheld, *verdict == Verdict::Withheld);
+    view.recorder.sometimes_if(Situation::ProposalLackedRoom, *verdict == Verdict::NoRoom);
     known.is_proposed |= is_replied;
     known.was_retried |= request.retry;
     let result = requests_apply_once::check_failure(&request.rid, known);
@@ -282,8 +302,11 @@ fn conclude_round(view: &mut View<'_>, index: usize) {
         return;
     }
     let Phase { slot, subject, epoch, .. } = view.oracle.registers.rounds.remove(index).phase;
+    if is_void {
+        return;
+    }
+    view.oracle.registers.lineage(slot).quorum_times.push(view.recorder.now());
     match subject {
-        _ if is_void => {}
         Subject::Promise(ballot) => _ = view.oracle.registers.lineage(slot).prepared.insert(ballot),
         Subject::Proposal(id) => {
             let sets = view.oracle.replica_sets_at(slot, epoch);
@@ -307,7 +330,9 @@ fn decide(view: &mut View<'_>, slot: usize, id: ProposalId) {
         let proposal = &registers.lineages[&slot].proposals[&ancestor];
         let result = requests_apply_once::check_proposal(&registers.requests, proposal);
         for (rid, replies) in &proposal.results {
-            registers.requests.entry(*rid).or_default().result.get_or_insert_with(|| replies.clone());
+            let request = registers.requests.entry(*rid).or_default();
+            request.result.get_or_insert_with(|| replies.clone());
+            request.heard_at = proposal.proposed_at;
         }
         view.recorder.verify(Invariant::RequestsApplyOnce, result);
         view.recorder.sometimes_if(Situation::UndecidedAdopted, ancestor.ballot.owner != id.ballot.owner);

@@ -16,9 +16,11 @@ fn within(store_key: &[u8]) -> KeyPosition {
     KeyPosition(u32::from_be_bytes(*rest.first_chunk().expect("a store key")))
 }
 
-/// Whether all keys of a tree have slots. Paged collections and their pages have none.
+/// Whether all keys of a tree have slots. Paged collections and all pages have none.
 fn is_modelled(oracle: &Oracle, id: TreeId) -> bool {
-    oracle.collections.as_ref().is_none_or(|collections| collections.keyspace != id.keyspace)
+    let queues = oracle.job_queues.as_ref().map(|queues| oracle.slots[queues.slot(0)].keyspace);
+    queues != Some(id.keyspace)
+        && oracle.collections.as_ref().is_none_or(|collections| collections.keyspace != id.keyspace)
 }
 
 fn trees(oracle: &Oracle) -> BTreeSet<TreeId> {

@@ -8,7 +8,7 @@ mod transactions;
 use crate::linearizability::Event;
 use anser_model::RequestId;
 use anser_model::operation::{Reply, TransactionId};
-pub(crate) use lineage::{Lineage, ProposalHistory};
+pub(crate) use lineage::{KeptReply, Lineage, ProposalHistory};
 pub(crate) use rounds::{OpenRound, Phase, Subject};
 use std::collections::{BTreeMap, HashMap};
 pub(crate) use transactions::RunHistory;
@@ -24,6 +24,8 @@ pub(crate) struct RequestHistory {
     pub result: Option<Vec<Reply>>,
     /// Whether a retry of it has reached a proposer.
     pub was_retried: bool,
+    /// The virtual time of the last proposal that has answered it, and has taken effect.
+    pub heard_at: u64,
 }
 
 /// The oracle's record of all registers.

@@ -5,7 +5,7 @@ use super::conditions::{self, CONVERGENCE_US};
 use crate::actor::Actor;
 use crate::clients::{
     Client, ContextKind, Intent, OpKind, RegisterIntent, TransactionProgram, TypedIntent, availability_probe,
-    put, unique_value,
+    job_queues, put, unique_value,
 };
 use crate::cluster::Cluster;
 use crate::invariants::{
@@ -167,7 +167,9 @@ pub(super) fn check_final_state(world: &mut World) {
     let at_rest = |cluster: &Cluster| {
         cluster.nodes.iter().flat_map(|node| &node.hosts).all(|host| host.requests() == 0)
     };
-    let _late = world.wait_for(IDLE_US, at_rest);
+    // A client of job queues may have left an attempt that has a long timeout.
+    let idle_us = if world.cluster.profile.has_queues { job_queues::TIMEOUT_US_MAX } else { IDLE_US };
+    let _late = world.wait_for(idle_us, at_rest);
     for n in 0..world.cluster.nodes.len() {
         let now = world.cluster.nodes[n].tick(world.cluster.now());
         for actor in 0..world.cluster.nodes[n].hosts.len() {

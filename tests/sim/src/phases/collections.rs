@@ -8,6 +8,7 @@ use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::oracle::streams::{STREAMS, queue_key, stream_key};
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
+use crate::workloads::kept_replies;
 use crate::world::World;
 use anser_model::operation::{Command, KeyCommand};
 
@@ -27,9 +28,10 @@ pub(super) fn assign(cluster: &mut Cluster) {
         (0..COLLECTIONS.len()).map(Collections::key).collect()
     };
     cluster.oracle.collections = Some(Collections::new(slot.keyspace, keys));
-    for client in cluster.clients.iter_mut().skip(1) {
+    for (number, client) in cluster.clients.iter_mut().enumerate().skip(1) {
         client.registers = None;
         client.collections = Some(CollectionClient::default());
+        kept_replies::assign(client, number);
     }
 }
 

@@ -1,11 +1,12 @@
 //! The first phase: initializes the cluster, and creates the keyspaces of the profile's workloads.
 
-use super::{collections, conditions, expiry, feeds, races, watches};
+use super::{collections, conditions, expiry, feeds, job_queues, races, watches};
 use crate::clients::TypedClient;
 use crate::invariants::groups_have_one_position;
 use crate::kernel::{MS, SECOND};
 use crate::operator::{self, LINEARIZABLE_KEYSPACES, TIMEOUT_MS};
 use crate::oracle::TYPED_KEYSPACE;
+use crate::profile::Profile;
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
@@ -49,13 +50,21 @@ pub(crate) fn init_cluster(world: &mut World) {
     if world.cluster.profile.has_collections {
         collections::assign(&mut world.cluster);
     }
-    if world.cluster.profile.has_calls() && !world.cluster.profile.has_streams {
+    if world.cluster.profile.has_calls()
+        && !world.cluster.profile.has_streams
+        && !world.cluster.profile.has_queues
+    {
         create_ledgers(world);
     }
-    // Streams and the races of `Set`s need the newest protocol, unless the run begins with mixed versions.
+    // Streams, job queues and the races of `Set`s need the newest protocol, unless the run begins with mixed
+    // versions.
     let is_uniform = world.cluster.nodes.iter().all(|node| node.protocol == Version::NEWEST);
-    if (world.cluster.profile.has_lone_sets || world.cluster.profile.has_streams) && is_uniform {
+    let Profile { has_lone_sets, has_streams, has_queues, .. } = world.cluster.profile;
+    if (has_lone_sets || has_streams || has_queues) && is_uniform {
         world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
+    }
+    if has_queues {
+        job_queues::assign(&mut world.cluster);
     }
     if world.cluster.profile.has_types {
         create_typed_keyspaces(world);

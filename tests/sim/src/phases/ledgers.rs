@@ -18,13 +18,13 @@ const PATIENCE_US: u64 = 20 * SECOND;
 /// Time limit for all calls and reads to end.
 const IDLE_US: u64 = 40 * SECOND;
 
-fn are_idle(cluster: &Cluster) -> bool {
+pub(super) fn are_idle(cluster: &Cluster) -> bool {
     let mut processes = cluster.callers.processes.iter();
     processes.all(|(n, process)| process.is_idle() || process.boot != cluster.nodes[*n].boot)
 }
 
 pub(super) fn check_ledgers(world: &mut World) {
-    if world.cluster.callers.keyspace.is_none() {
+    if world.cluster.callers.keyspace.is_none() || world.cluster.profile.has_queues {
         return;
     }
     let members = world.cluster.oracle.staying_members();

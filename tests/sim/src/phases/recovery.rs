@@ -1,6 +1,7 @@
 //! Ends the faults, and requires the cluster to recover within bounded time.
 
 use super::conditions::{self, CONVERGENCE_US};
+use super::job_queues;
 use crate::clients::{Client, TransactionProgram};
 use crate::cluster::Cluster;
 use crate::invariants::{removed_nodes_stay_out, stale_directories_are_detected, transactions_finish};
@@ -83,6 +84,7 @@ pub(super) fn converge(world: &mut World) {
     for client in world.cluster.clients.iter_mut().chain(readers) {
         client.stopping = true;
     }
+    job_queues::await_receivers(world);
     world.require(Invariant::HealedClusterIsAvailable, 10 * SECOND, |cluster| {
         cluster.clients.iter().all(Client::is_idle)
     });

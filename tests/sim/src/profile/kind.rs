@@ -90,6 +90,10 @@ pub(crate) enum Kind {
     FullDisk,
     /// A node is notified that its disk is low on space.
     LowDiskSpace,
+    /// Most replicas of a job queue are notified that their disks are low on space.
+    LowMajority,
+    /// Most replicas of a job queue are down or isolated for far longer than a key remembers its results.
+    MajorityOutage,
     /// Several processes stop one by one, and restart in another order.
     Swizzle,
     /// A network partition that lasts from tens of seconds to half an hour.
@@ -140,6 +144,7 @@ impl Kind {
         match self {
             Kind::Partition
             | Kind::LongPartition
+            | Kind::MajorityOutage
             | Kind::LongCut
             | Kind::OneWay
             | Kind::LongCrash
@@ -183,6 +188,7 @@ impl Kind {
             | Kind::Join
             | Kind::FullDisk
             | Kind::LowDiskSpace
+            | Kind::LowMajority
             | Kind::Swizzle
             | Kind::Upgrade
             | Kind::ChangeRing
@@ -200,6 +206,7 @@ impl Kind {
         match self {
             Kind::Crash
             | Kind::LongCrash
+            | Kind::MajorityOutage
             | Kind::ReplicasDown
             | Kind::SiteCrash
             | Kind::LeaveInOutage
@@ -240,6 +247,7 @@ impl Kind {
             | Kind::SlowDisk
             | Kind::Slowdown
             | Kind::LowDiskSpace
+            | Kind::LowMajority
             | Kind::ClockJump
             | Kind::LossBurst
             | Kind::ChangeRing

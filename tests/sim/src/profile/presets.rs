@@ -1,6 +1,7 @@
 //! The profiles that `--profile` accepts.
 
 mod feeds;
+mod queues;
 mod streams;
 mod types;
 
@@ -34,6 +35,7 @@ const FAULTS: Profile = Profile {
     has_groups: false,
     has_collections: false,
     has_streams: false,
+    has_queues: false,
     has_snapshots: false,
     has_feeds: false,
     has_site_choice: false,
@@ -230,7 +232,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 70] = [
+pub const PROFILES: [Profile; 72] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -405,6 +407,8 @@ pub const PROFILES: [Profile; 70] = [
     },
     streams::STREAMS,
     streams::WITH_UPGRADES,
+    queues::UNIFORM,
+    queues::WITH_UPGRADES,
     SNAPSHOTS,
     Profile {
         name: "snapshots_dcs",

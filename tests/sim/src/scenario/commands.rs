@@ -22,6 +22,7 @@
 //! - `execute c1 get`, `execute c1 put 7`, `execute c1 delete` and `execute c1 increment` send a command for
 //!   the register. Further options: `if=absent`, `if=present` or `if=r1`, `ttl=500ms`, `times=200`, and
 //!   `behind=1s` for a client with a slow clock.
+//! - `queue c1 pop` uses the register as a [job queue](super::queues), which has further commands.
 //! - `update c1 sadd x, expire 500ms` sends one request for the typed key, with the options of `put`.
 //! - `retry c1 [at=n2]` repeats the client's last write.
 //!
@@ -44,6 +45,7 @@
 //! - `start n1`, `pause n1` and `resume n1` start, suspend and continue a process.
 //! - `panic n1.coordinator`, `panic n1.membership` and `panic n1.replica KEY` make the actor's next step
 //!   panic.
+//! - `space low n1 n2` and `space enough n1` report a level of disk space.
 //! - `corrupt n1` reports the SSTables that hold the register or the typed key as corrupt.
 //! - `clock n1 ahead 500ms` and `clock n1 behind 500ms` set an error of a wall clock that stays uncorrected.
 //!   `jump n1 ahead 60s` and `jump n1 behind 60s` set that of a system clock.
@@ -139,6 +141,8 @@ impl Scenario {
             ("get", [c, key_text]) => self.get(client(c)?, key(key_text)?, &self.options(named)?)?,
             ("execute", [c, words @ ..]) => self.execute(client(c)?, words, &self.options(named)?)?,
             ("update", [c, words @ ..]) => self.update(client(c)?, words, &self.options(named)?)?,
+            ("queue", [c, words @ ..]) => self.use_queue(client(c)?, words, &self.options(named)?)?,
+            ("space", [level, nodes @ ..]) => self.report_space(level, nodes)?,
             ("retry", [c]) => self.retry(client(c)?, &self.options(named)?)?,
             ("hold", [a, "<->", b]) => {
                 for link in [[*a, "->", *b], [*b, "->", *a]] {
@@ -184,7 +188,7 @@ impl Scenario {
         Ok(take(&mut self.lines))
     }
 
-    fn node(&self, name: &str) -> Result<usize, String> {
+    pub(super) fn node(&self, name: &str) -> Result<usize, String> {
         self.names.index(name).ok_or(format!("unknown node {name}"))
     }
 

@@ -15,7 +15,7 @@ use crate::kernel::MS;
 use crate::kernel::true_wall_ms;
 use crate::oracle::translation::is_result;
 use crate::workloads::history;
-use anser_model::operation::{Command, Condition, Entry, Expiry, Reply, Revision, Value};
+use anser_model::operation::{Command, Condition, Entry, Expiry, ListCommand, Reply, Revision, Value};
 use anser_model::state::register::{Ballot, ProposalId, Register, Request};
 use anser_model::{RequestId, proposer_rank};
 use anser_proto::client::ClientRequest;
@@ -23,6 +23,7 @@ use anser_proto::register::majority_dc;
 use anser_proto::register::{ExecuteRequest, RegisterAction, RegisterReply};
 use anser_proto::{Body, Envelope};
 use anser_storage::group_of;
+use bytes::Bytes;
 
 /// Virtual time for each request of a repeated command.
 const REPETITION_US: u64 = 2 * MS;
@@ -71,26 +72,39 @@ impl Scenario {
             slot,
             &command,
         );
+        let request = self.new_request(c, command, options);
+        self.events.insert(request.rid, event);
+        self.send_request(c, slot, request, options);
+    }
+
+    /// The first attempt of the next request of client `c`.
+    pub(super) fn new_request(&mut self, c: usize, command: Command, options: &RequestOptions) -> Request {
         let client = &mut self.clients[c];
         client.seq += 1;
         client.clock = client.clock.tick(true_wall_ms(self.world.cluster.now()) - options.behind_ms);
         let rid = RequestId { writer: c as u128 + 1, seq: client.seq };
-        let issued = client.clock;
         if !command.is_read() {
             client.writes += 1;
             self.names.register(rid, format!("c{}.{}", c + 1, client.writes));
         }
-        self.events.insert(rid, event);
+        Request { rid, issued: client.clock, retry: false, commands: vec![command], extension: None }
+    }
+
+    /// Sends a request for the register from client `c`.
+    pub(super) fn send_request(&mut self, c: usize, slot: usize, request: Request, options: &RequestOptions) {
         let known = &self.world.cluster.oracle.slots[slot];
+        let is_repeatable = !request.only_confirms();
         let request = ClientRequest::Execute(Box::new(ExecuteRequest {
             keyspace: known.keyspace_name.clone(),
             key: known.key.clone(),
-            request: Request { rid, issued, retry: false, commands: vec![command], extension: None },
+            request,
             read_level: None,
             write_level: None,
         }));
         let at = options.at.unwrap_or_else(|| self.names.nodes()[0]);
-        self.clients[c].last = Some((request.clone(), at));
+        if is_repeatable {
+            self.clients[c].last = Some((request.clone(), at));
+        }
         self.ask(c, at, request, options.timeout_ms);
     }
 
@@ -102,7 +116,8 @@ impl Scenario {
         if !is_result(&reply.outcome) {
             return;
         }
-        let event = self.events[&rid];
+        // The checker knows no lists.
+        let Some(&event) = self.events.get(&rid) else { return };
         let Cluster { oracle, recorder, .. } = &mut self.world.cluster;
         if let Some(reply) = history::verify_result(oracle, recorder, event, rid, &reply.outcome) {
             history::record_reply(oracle, recorder, event, reply);
@@ -131,6 +146,10 @@ impl Scenario {
         self.world.cluster.report_corrupt_group(n, u32::from(partition.0) % SHARDS, group_of(partition));
         Ok(())
     }
+}
+
+fn texts(items: &[Bytes]) -> String {
+    items.iter().map(|item| text(item)).collect::<Vec<_>>().join(" ")
 }
 
 /// The kind of a request, as used in traces and filters.
@@ -185,16 +204,23 @@ impl Names {
     }
 
     fn entry(&mut self, Entry { value, revision, expires_at_ms }: &Entry) -> String {
-        let value = &value.render();
+        let value = match value {
+            Value::Bytes(bytes) => text(bytes),
+            collection => String::from_utf8_lossy(&collection.render()).into_owned(),
+        };
         let ttl = if expires_at_ms.is_some() { " with TTL" } else { "" };
-        format!("{} {}{ttl}", text(value), self.revision(*revision))
+        format!("{value} {}{ttl}", self.revision(*revision))
     }
 
     /// Formats a register that is not empty.
     pub(super) fn register_state(&mut self, register: &Register) -> String {
         let accepted = register.accepted().map(|proposal| {
             let id = self.proposal(proposal.id());
-            format!("{id} {}", proposal.entry().map_or_else(|| "tombstone".into(), |entry| self.entry(entry)))
+            let value = proposal.entry().map_or_else(|| "tombstone".into(), |entry| self.entry(entry));
+            match proposal.kept_replies() {
+                0 => format!("{id} {value}"),
+                kept => format!("{id} {value}, {kept} kept"),
+            }
         });
         let promised =
             (!register.is_clean()).then(|| format!("promised {}", self.ballot(register.promised())));
@@ -205,6 +231,9 @@ impl Names {
     pub(super) fn commands(&mut self, request: &Request) -> String {
         if self.has_types {
             return format_request(&request.commands);
+        }
+        if request.only_confirms() {
+            return "confirm".into();
         }
         let commands: Vec<String> = request.commands.iter().map(|command| self.command(command)).collect();
         match (request.is_read(), request.retry) {
@@ -219,6 +248,8 @@ impl Names {
             Command::Get => return "get".into(),
             Command::Increment { .. } => return "increment".into(),
             Command::Restore { .. } => return "restore".into(),
+            Command::List(ListCommand::Push { items, .. }) => return format!("push {}", texts(items)),
+            Command::List(ListCommand::Pop { .. }) => return "pop".into(),
             Command::Put { value: Value::Bytes(value), condition, .. } => {
                 (format!("put {}", text(value)), condition)
             }
@@ -249,6 +280,7 @@ impl Names {
                 format!("condition failed, key at {}", self.revision(*revision))
             }
             Reply::Number { value, revision } => format!("{value}, {}", self.revision(*revision)),
+            Reply::Items(items) => texts(items),
             Reply::Rejected(rejection) => format!("rejected: {rejection}"),
             typed => format!("{typed:?}"),
         };

@@ -83,14 +83,6 @@ pub(crate) fn record_reply(oracle: &mut Oracle, recorder: &Recorder, event: usiz
     }
 }
 
-/// Records that a client takes a write request as not applied.
-pub(super) fn record_failure(oracle: &mut Oracle, recorder: &mut Recorder, rid: RequestId) {
-    let request = oracle.registers.request(rid);
-    request.is_failed = true;
-    let result = requests_apply_once::check_failure(&rid, request);
-    recorder.verify(Invariant::RequestsApplyOnce, result);
-}
-
 /// Records one key of a scanned page, which was first requested at time `invoked`, as a read.
 pub(super) fn record_scanned(
     oracle: &mut Oracle,

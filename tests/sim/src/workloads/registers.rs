@@ -7,6 +7,7 @@ use crate::clients::{
 };
 use crate::invariants::{registers_make_progress, short_id};
 use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply};
+use crate::observers::observe_failure;
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
 use anser_model::operation::{Command, Condition, Expiry, Revision, Value};
@@ -61,7 +62,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
 
 /// The coordinators to try: usually the replicas in proposer order, then the other members.
 pub(super) fn proposers(env: &mut Env<'_>, slot: usize) -> Vec<usize> {
-    if let Some(node) = register_client(env.client).gateway {
+    if let Some(node) = env.client.registers.as_ref().and_then(|client| client.gateway) {
         return vec![node];
     }
     let known = &env.oracle.slots[slot];
@@ -124,7 +125,7 @@ pub(super) fn restamp(env: &mut Env<'_>, node_ms: Option<u64>) {
 /// The request ID and timestamp that replace those of a refused request.
 pub(super) fn reissue(env: &mut Env<'_>, refused: RequestId, node_ms: Option<u64>) -> (RequestId, Hlc) {
     env.recorder.sometimes(Situation::Reissued);
-    history::record_failure(env.oracle, env.recorder, refused);
+    observe_failure(env.oracle, env.recorder, refused);
     env.restamp(node_ms);
     env.next_identity()
 }
@@ -198,7 +199,7 @@ pub(super) fn end(env: &mut Env<'_>, error: Option<OpError>) -> u64 {
             env.recorder.sometimes(Situation::RegisterWriteUnknown);
         } else {
             env.oracle.registers.history[event].outcome = CheckedOutcome::Failed;
-            history::record_failure(env.oracle, env.recorder, operation.rid);
+            observe_failure(env.oracle, env.recorder, operation.rid);
         }
     }
     let ended = env.oracle.registers.history[event];

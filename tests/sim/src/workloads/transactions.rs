@@ -6,10 +6,11 @@
 mod program;
 
 use super::env::Env;
-use super::{history, micros, registers};
+use super::{micros, registers};
 use crate::clients::{Client, DeliveryPlan, Transaction, Workload};
 use crate::invariants::{transactions_are_atomic, transactions_finish};
 use crate::kernel::MS;
+use crate::observers::observe_failure;
 use crate::recorder::{Invariant, Situation};
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
@@ -124,7 +125,7 @@ pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
         Err(error) => Err(PartError { maybe_applied: error.maybe_applied, error }),
     };
     if result.as_ref().is_err_and(|error| !error.maybe_applied) {
-        history::record_failure(env.oracle, env.recorder, transaction.rid);
+        observe_failure(env.oracle, env.recorder, transaction.rid);
     }
     transaction.results.push((position, result));
     if transaction.parts.is_empty() {

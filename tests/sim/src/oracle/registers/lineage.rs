@@ -6,6 +6,16 @@ use anser_model::operation::{Reply, Revision, TransactionCommand};
 use anser_model::state::register::{Ballot, Proposal, ProposalId};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// A reply that a proposal must still keep.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeptReply {
+    pub rid: RequestId,
+    /// The size of its elements.
+    pub bytes: usize,
+    /// The virtual time at which its request was applied.
+    pub applied_at: u64,
+}
+
 /// The history of one proposal.
 #[derive(Debug)]
 pub(crate) struct ProposalHistory {
@@ -21,6 +31,10 @@ pub(crate) struct ProposalHistory {
     pub steps: Vec<(TransactionCommand, Vec<Reply>)>,
     /// Whether a read in its batch found no value, perhaps between an expiry or a delete and the next write.
     pub was_read_as_absent: bool,
+    /// The virtual time at which its proposer has reported it.
+    pub proposed_at: u64,
+    /// In a job queue, the unconfirmed replies that are too young to have ended otherwise.
+    pub young_replies: Vec<KeptReply>,
     /// Whether its proposer has reported it to the coordinator.
     pub is_reported: bool,
     /// Whether it or a descendant was decided.
@@ -35,6 +49,8 @@ pub(crate) struct Lineage {
     pub prepared: BTreeSet<Ballot>,
     /// The proposals that a quorum has voted for.
     pub decided: BTreeSet<ProposalId>,
+    /// The virtual times at which its rounds have reached a quorum, in order.
+    pub quorum_times: Vec<u64>,
     /// The tombstones that some replica has collected.
     pub collected: BTreeSet<ProposalId>,
 }
@@ -49,6 +65,8 @@ impl Lineage {
             results: Vec::new(),
             steps: Vec::new(),
             was_read_as_absent: false,
+            proposed_at: 0,
+            young_replies: Vec::new(),
             is_reported: false,
             is_effective: false,
         });

@@ -1,0 +1,38 @@
+//! I-321: while a majority of a key's replicas has disk space, all requests succeed. While it has none,
+//! pushes fail without effect, and pops and moves succeed.
+
+use anser_model::operation::Reply;
+use anser_proto::client::Failure;
+use anser_proto::retry::{Cause, OpError};
+
+/// Checks a request that must succeed while `low` replicas are low on space.
+pub(crate) fn check_success(
+    request: &str,
+    low: usize,
+    result: &Result<Vec<Reply>, OpError>,
+) -> Result<(), String> {
+    match result {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!("{request} ended with {error:?} while {low} replicas were low on space")),
+    }
+}
+
+/// Checks the pushes that begin once only `with_room` replicas have space, which are no majority. Each of
+/// those may apply one push as a proposer, before the votes on it reveal the shortage.
+pub(crate) fn check_refusals(
+    results: &[Result<Vec<Reply>, OpError>],
+    with_room: usize,
+) -> Result<(), String> {
+    let mut applied = 0;
+    for result in results {
+        match result {
+            Ok(_) => applied += 1,
+            Err(OpError { maybe_applied: false, cause: Cause::Denied(Failure::DiskFull), .. }) => {}
+            Err(error) => return Err(format!("a push ended with {error:?} while no majority had space")),
+        }
+    }
+    if applied <= with_room {
+        return Ok(());
+    }
+    Err(format!("{applied} pushes were applied while only {with_room} replicas had space"))
+}

@@ -1,0 +1,13 @@
+//! Observes the writes to registers that have failed, and checks that no proposal has applied them.
+
+use crate::invariants::requests_apply_once;
+use crate::oracle::Oracle;
+use crate::recorder::{Invariant, Recorder};
+use anser_model::RequestId;
+
+/// Observes that the sender of a request takes it as not applied.
+pub(crate) fn observe_failure(oracle: &mut Oracle, recorder: &mut Recorder, rid: RequestId) {
+    let request = oracle.registers.request(rid);
+    request.is_failed = true;
+    recorder.verify(Invariant::RequestsApplyOnce, requests_apply_once::check_failure(&rid, request));
+}

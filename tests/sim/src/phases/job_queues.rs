@@ -1,0 +1,179 @@
+//! Starts the clients of job queues, and checks the queues of the recovered cluster: beside a dead receiver,
+//! on nearly full disks, and once they are drained.
+
+use super::ledgers::are_idle;
+use crate::calls;
+use crate::clients::Client;
+use crate::clients::job_queues::{BUSY_QUEUE, HUGE_BYTES, HUGE_QUEUE, LARGE_BYTES, QueueClient, SMALL_BYTES};
+use crate::cluster::Cluster;
+use crate::faults::space;
+use crate::invariants::{
+    elements_are_popped_once, kept_replies_end, low_space_refuses_only_growth, registers_make_progress,
+};
+use crate::kernel::{MS, SECOND};
+use crate::oracle::job_queues::{JobQueues, QUEUES, QueueIntent, popped};
+use crate::recorder::Invariant;
+use crate::rng::SimRng;
+use crate::workloads::kept_replies;
+use crate::world::World;
+use anser_machine::DiskSpace;
+use anser_model::operation::Reply;
+use anser_proto::retry::OpError;
+
+/// The client that runs the requests of the checks. It has the current SDK.
+const CLIENT: usize = 1;
+/// The timeout of those requests.
+const TIMEOUT_US: u64 = 10 * SECOND;
+/// Time limit for the gateways' requests to end, and then for the kept replies.
+const END_US: u64 = 60 * SECOND;
+/// The number of pushes that must fail while no majority has space.
+const REFUSED_PUSHES: usize = 3;
+/// The elements of one pop that drains a queue, and the greatest number of such pops.
+const DRAINED_PER_POP: u64 = 100;
+const DRAINING_POPS_MAX: usize = 100;
+
+/// Makes all clients but the first work on the queues, in one of the linearizable keyspaces.
+pub(super) fn assign(cluster: &mut Cluster) {
+    // `--keys` may have lowered their number.
+    cluster.oracle.test_new_keyspaces(cluster.profile.keys.max(QUEUES));
+    let slots = &cluster.oracle.slots;
+    let registers = cluster.oracle.register_slots();
+    let chosen = &slots[registers.start + SimRng::new(cluster.seed, "queues").index(registers.len())];
+    let first_slot = slots.iter().position(|slot| slot.keyspace == chosen.keyspace).expect("a slot");
+    cluster.callers.keyspace = Some(chosen.keyspace_name.clone());
+    cluster.oracle.job_queues = Some(JobQueues::new(first_slot));
+    for (number, client) in cluster.clients.iter_mut().enumerate().skip(1) {
+        client.registers = None;
+        client.queues = Some(QueueClient::default());
+        kept_replies::assign(client, number);
+    }
+}
+
+/// Waits for the pops in doubt, and then for the replies of the dead receivers to end.
+pub(super) fn await_receivers(world: &mut World) {
+    if world.cluster.profile.has_queues {
+        world.require(Invariant::PopsAreReceived, END_US, |cluster| {
+            are_idle(cluster) && cluster.clients.iter().all(Client::is_idle)
+        });
+        world.require_ok(Invariant::KeptRepliesEnd, END_US, |cluster| {
+            kept_replies_end::check(&cluster.oracle)
+        });
+    }
+}
+
+pub(super) fn check_queues(world: &mut World) {
+    if !world.cluster.profile.has_queues || world.cluster.clients.len() <= CLIENT {
+        return;
+    }
+    let rng = &mut SimRng::new(world.cluster.seed, "last jobs");
+    check_low_space(world, rng);
+    if calls::has_huge_elements(&world.cluster) {
+        check_dead_receiver(world, rng);
+    }
+    for queue in 0..QUEUES {
+        for result in drain(world, queue) {
+            let checked = registers_make_progress::check_request(&"a pop", result.as_ref().err());
+            world.cluster.recorder.verify(Invariant::RegistersMakeProgress, checked);
+        }
+    }
+    let result = elements_are_popped_once::check(&world.cluster.oracle);
+    world.cluster.recorder.verify(Invariant::ElementsArePoppedOnce, result);
+    await_receivers(world);
+}
+
+/// Uses the busy queue while one replica is low on space, then a majority, and then none.
+fn check_low_space(world: &mut World, rng: &mut SimRng) {
+    let oracle = &world.cluster.oracle;
+    let mut replicas = oracle.slots[oracle.job_queues().slot(BUSY_QUEUE)].nodes.clone();
+    rng.shuffle(&mut replicas);
+    let majority = replicas.len() / 2 + 1;
+    let minority = replicas.len() - majority;
+    let low_space = space::low(rng);
+    let push = |rng: &mut SimRng| QueueIntent::push(BUSY_QUEUE, &[SMALL_BYTES, 3_000, SMALL_BYTES], rng);
+    let succeed = |world: &mut World, name: &str, low: usize, intent: QueueIntent| {
+        let checked = low_space_refuses_only_growth::check_success(name, low, &run(world, intent));
+        world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);
+    };
+
+    // These replicas miss the next pushes, so a later pop makes them grow.
+    set_space(world, &replicas[..minority], low_space);
+    succeed(world, "a push", minority, push(rng));
+    succeed(world, "a large push", minority, QueueIntent::push(BUSY_QUEUE, &[LARGE_BYTES], rng));
+    succeed(world, "a pop", minority, QueueIntent::pop(BUSY_QUEUE, 1));
+    succeed(world, "a push", minority, push(rng));
+
+    // A push that is applied before the proposer knows of the shortage must not block the key.
+    set_space(world, &replicas[..majority], low_space);
+    let results: Vec<_> = (0..minority + REFUSED_PUSHES).map(|_| run(world, push(rng))).collect();
+    let checked = low_space_refuses_only_growth::check_refusals(&results, minority);
+    world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);
+    succeed(world, "a pop", majority, QueueIntent::pop(BUSY_QUEUE, 1));
+    succeed(world, "a move", majority, QueueIntent { is_move: true, ..push(rng) });
+    for result in drain(world, BUSY_QUEUE) {
+        let checked = low_space_refuses_only_growth::check_success("a pop", majority, &result);
+        world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);
+    }
+
+    // A proposer trusts a report for a second.
+    set_space(world, &replicas, DiskSpace::default());
+    world.run_for(SECOND + 100 * MS);
+    succeed(world, "a push", 0, push(rng));
+}
+
+/// A receiver dies with a full share. The next pop must not wait until its reply is dropped.
+fn check_dead_receiver(world: &mut World, rng: &mut SimRng) {
+    drain(world, HUGE_QUEUE);
+    let push = QueueIntent::push(HUGE_QUEUE, &[HUGE_BYTES, SMALL_BYTES], rng);
+    let last_pop = QueueIntent { is_abandoned: true, ..QueueIntent::pop(HUGE_QUEUE, 1) };
+    let result = run(world, push).and_then(|_| run(world, last_pop));
+    let result = result.and_then(|_| run_within_own_timeout(world, QueueIntent::pop(HUGE_QUEUE, 1)));
+    let checked =
+        registers_make_progress::check_request(&"a pop beside a dead receiver", result.as_ref().err());
+    world.cluster.recorder.verify(Invariant::DeadReceiversStallNothing, checked);
+}
+
+fn set_space(world: &mut World, nodes: &[usize], disk_space: DiskSpace) {
+    for n in nodes {
+        space::publish(&mut world.cluster, *n, disk_space);
+    }
+}
+
+/// Pops until a queue is empty or a pop fails, and returns all results.
+fn drain(world: &mut World, queue: usize) -> Vec<Result<Vec<Reply>, OpError>> {
+    let mut results = Vec::new();
+    for _ in 0..DRAINING_POPS_MAX {
+        let result = run(world, QueueIntent::pop(queue, DRAINED_PER_POP));
+        let has_elements = result.as_ref().is_ok_and(|replies| !popped(replies).is_empty());
+        results.push(result);
+        if !has_elements {
+            break;
+        }
+    }
+    results
+}
+
+/// Runs one request with a generous timeout.
+fn run(world: &mut World, intent: QueueIntent) -> Result<Vec<Reply>, OpError> {
+    run_within_own_timeout(world, QueueIntent { timeout_us: TIMEOUT_US, ..intent })
+}
+
+/// Runs one request: a move at a gateway, and any other at a client. After a violation, it has no replies.
+fn run_within_own_timeout(world: &mut World, intent: QueueIntent) -> Result<Vec<Reply>, OpError> {
+    let cluster = &mut world.cluster;
+    cluster.oracle.job_queues_mut().last_result = None;
+    if intent.is_move {
+        let n = cluster.oracle.staying_members()[0];
+        let keys = calls::queue_keys(cluster);
+        calls::run(cluster, n, |process| process.work_on(&keys, vec![vec![intent]]));
+    } else {
+        cluster.clients[CLIENT].queues.as_mut().expect("a client of queues").script = Some(intent);
+        // A client that is confirming replies continues with its script by itself.
+        if cluster.clients[CLIENT].delivery.is_none() {
+            world.begin(CLIENT);
+        }
+    }
+    world.require(Invariant::RegistersMakeProgress, END_US, |cluster| {
+        cluster.oracle.job_queues().last_result.is_some()
+    });
+    world.cluster.oracle.job_queues_mut().last_result.take().unwrap_or(Ok(Vec::new()))
+}
