@@ -151,15 +151,15 @@ fn popped(item: &'static str) -> Frame {
 
 #[test]
 fn command_in_doubt_learns_its_result_after_an_outage() {
-    for (line, onset, seconds, expected) in [
-        ("LPOP jobs", Onset::LostReply, 4, Frame::bulk("a")),
-        ("LPOP jobs", Onset::LostRequest, 4, Frame::bulk("a")),
-        ("BLPOP jobs 1", Onset::LostReply, 7, popped("a")),
-        ("LMOVE jobs active LEFT LEFT", Onset::LostCommitReply, 4, Frame::bulk("a")),
-        ("BLMOVE jobs active LEFT LEFT 1", Onset::LostCommitReply, 7, Frame::bulk("a")),
+    for (line, onset, expected) in [
+        ("LPOP jobs", Onset::LostReply, Frame::bulk("a")),
+        ("LPOP jobs", Onset::LostRequest, Frame::bulk("a")),
+        ("BLPOP jobs 1", Onset::LostReply, popped("a")),
+        ("LMOVE jobs active LEFT LEFT", Onset::LostCommitReply, Frame::bulk("a")),
+        ("BLMOVE jobs active LEFT LEFT 1", Onset::LostCommitReply, Frame::bulk("a")),
     ] {
         run(async |worker, _, outage| {
-            outage.begin(onset, seconds);
+            outage.begin(onset, 40);
             assert_eq!(worker.run(line).await, expected, "{line}");
             assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(1), "{line}");
         });
@@ -167,16 +167,39 @@ fn command_in_doubt_learns_its_result_after_an_outage() {
 }
 
 #[test]
-fn write_in_doubt_is_answered_before_its_client_times_out() {
-    for (line, onset) in [("LPOP jobs", Onset::LostReply), ("RPOPLPUSH jobs active", Onset::LostCommitReply)]
-    {
+fn write_in_doubt_that_takes_nothing_is_answered_before_its_client_times_out() {
+    run(async |producer, _, outage| {
+        outage.begin(Onset::LostReply, 30);
+        let sent = Instant::now();
+        assert!(is_error(&producer.run("RPUSH jobs c").await, "UNKNOWN"));
+        assert_eq!(sent.elapsed().as_secs(), 4);
+    });
+}
+
+#[test]
+fn block_in_doubt_learns_its_verdict_after_a_long_outage() {
+    for (lines, onset) in [
+        (["LPOP jobs", "INCR taken"], Onset::LostCommitReply),
+        (["LPOP jobs", "LLEN jobs"], Onset::LostReply),
+    ] {
         run(async |worker, _, outage| {
-            outage.begin(onset, 30);
-            let sent = Instant::now();
-            assert!(is_error(&worker.run(line).await, "UNKNOWN"), "{line}");
-            assert_eq!(sent.elapsed().as_secs(), 4, "{line}");
+            outage.begin(onset, 40);
+            let expected = Frame::Array(vec![Frame::bulk("a"), Frame::Integer(1)]);
+            assert_eq!(worker.exec(lines.map(request)).await, expected, "{lines:?}");
+            assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(1), "{lines:?}");
         });
     }
+}
+
+#[test]
+fn move_in_doubt_is_given_up_once_its_client_has_left() {
+    run(async |worker, _, outage| {
+        outage.begin(Onset::LostCommitReply, 50);
+        send(worker, "LMOVE jobs active LEFT LEFT\n").await;
+        sleep(Duration::from_secs(20)).await;
+        worker.stream.shutdown().await.unwrap();
+        assert!(remaining_output(worker).await.starts_with("-UNKNOWN"));
+    });
 }
 
 #[test]
@@ -212,16 +235,14 @@ fn blocked_client_outwaits_each_short_outage() {
 
 #[test]
 fn long_outage_closes_the_connection_of_a_blocking_command() {
-    for onset in [Onset::Refusal, Onset::LostReply] {
-        run(async |worker, _, outage| {
-            worker.run("INCR earlier").await;
-            outage.begin(onset, 30);
-            let sent = Instant::now();
-            send(worker, "BLPOP jobs 1\n").await;
-            assert_eq!(remaining_output(worker).await, "");
-            assert_eq!(sent.elapsed().as_secs_f64().round(), 8.0);
-        });
-    }
+    run(async |worker, _, outage| {
+        worker.run("INCR earlier").await;
+        outage.begin(Onset::Refusal, 30);
+        let sent = Instant::now();
+        send(worker, "BLPOP jobs 1\n").await;
+        assert_eq!(remaining_output(worker).await, "");
+        assert_eq!(sent.elapsed().as_secs_f64().round(), 8.0);
+    });
     run(async |worker, _, outage| {
         send(worker, "BLPOP empty 0\n").await;
         sleep(Duration::from_secs(1)).await;
