@@ -19,6 +19,7 @@ mod feed;
 mod groups;
 mod healing;
 mod interface;
+mod kept;
 mod pages;
 mod policy;
 mod registers;

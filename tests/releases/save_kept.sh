@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# save_kept.sh ANSER RELEASE: has a release's binary leave kept replies, by killing it before it confirms them.
+#
+# Creates kept.tar.gz in this directory's RELEASE, which kept.rs checks. Needs redis-cli. Listens on 127.0.0.1, on
+# ports PORT (default 17400) and PORT + 1.
+set -eu
+source "$(dirname "$0")/preamble.sh"
+prepare_archive kept.tar.gz
+
+export ANSER_LIMITS_MEMORY=128MiB
+start_cluster --nodes 1 --port "${PORT:-17400}" --linearizable db2
+await_ready
+
+redis() { redis-cli -e -h 127.0.0.1 -p "${PORT:-17400}" -n 2 "$@" > /dev/null; }
+
+redis RPUSH jobs first second third
+redis SET token secret
+redis LPOP jobs
+redis GETDEL token
+# A small reply is confirmed after a second.
+kill -KILL "$(cat cluster/n1/pid)"
+
+kill "$dev" 2> /dev/null || true
+wait "$dev" || true
+"$anser" store check cluster/n1/data
+rm -f cluster/n1/{log,pid}
+tar -C cluster --sparse --sort=name --owner=0 --group=0 -cf - . | gzip -9n > "$saved"
+ls -l "$saved"
