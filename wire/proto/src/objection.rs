@@ -60,6 +60,10 @@ pub enum Objection {
          what its repair waits for"
     )]
     DamagedKey,
+    /// Like [`Failure::DiskFull`](crate::client::Failure::DiskFull), for all attempts of a request whose
+    /// reply is kept.
+    #[error("the disks of the key's replicas are nearly full; delete keys or add space")]
+    NoRoomForAnyAttempt,
 }
 
 #[cfg(test)]

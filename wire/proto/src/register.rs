@@ -197,7 +197,8 @@ impl RegisterReply {
             | Verdict::Backlogged
             | Verdict::Withheld
             | Verdict::NoRoom
-            | Verdict::Forgotten => 0,
+            | Verdict::Forgotten
+            | Verdict::NoRoomForAnyAttempt => 0,
         };
         match self {
             RegisterReply::Proposed { state, verdicts, .. } => {

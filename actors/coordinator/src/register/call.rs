@@ -25,6 +25,7 @@ use alloc::vec::Vec;
 use anser_model::operation::Reply;
 use anser_model::state::register::Request;
 use anser_proto::client::Failure;
+use anser_proto::objection::Objection;
 use anser_proto::{Address, Role, Tick};
 use evaluation::ReadEvaluation;
 use forwarding::{Forward, ForwardWait};
@@ -301,6 +302,10 @@ impl RegisterCall {
 
     /// Ends the call. Every failure passes through here, which enforces the invariant.
     fn fail(&self, failure: Failure) -> Next {
+        // The register has decided it, for all attempts.
+        if failure == Objection::NoRoomForAnyAttempt.into() {
+            return Next::Done(Err(failure));
+        }
         // The retry of a request whose reply is kept stays in doubt at its sender, who must still learn why
         // its timestamp was refused.
         let concerns_timestamp = matches!(failure, Failure::BadClock { .. } | Failure::TooOld);

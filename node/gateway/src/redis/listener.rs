@@ -93,6 +93,7 @@ async fn run_connections(
         let connections = tasks.len();
         tracing::warn!(target: LOG_TARGET, connections, "closing Redis connections with unanswered commands");
     }
+    service.store.flush_confirmations().await;
 }
 
 /// Deals new connections to the threads until `shutdown` completes. It then closes the ports, and dismisses

@@ -12,16 +12,19 @@ use anser_proto::client::ClientRequest;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::{ConfirmationQueue, DueConfirmations, RetryDriver};
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use std::cell::RefCell;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// Most requests of the task in flight.
 const SENDING_MAX: usize = 256;
 /// A confirmation is discarded after this many failed requests, which take about an hour.
 const FAILURES_MAX: u32 = 360;
+/// How long a gateway that stops waits for its confirmations.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 type RegisterName = (KeyspaceId, Key);
 /// The login under which a key's confirmations are sent, and its keyspace.
@@ -93,6 +96,14 @@ impl Store {
                 () = sleep(pause), if next_due.is_some() => {}
             }
         }
+    }
+
+    /// Sends the confirmations of a gateway that stops. Every proposal would otherwise store their replies,
+    /// until those are dropped.
+    pub(crate) async fn flush_confirmations(&self) {
+        let queued = std::iter::from_fn(|| self.0.confirmations.queue.borrow_mut().take_next());
+        let requests: Vec<_> = queued.take(SENDING_MAX).map(|due| self.confirm(due)).collect();
+        let _sent = timeout(FLUSH_TIMEOUT, join_all(requests)).await;
     }
 
     async fn confirm(&self, due: DueConfirmations<RegisterName, Sender>) {

@@ -229,6 +229,7 @@ fn cause_of_failure(failure: &Failure) -> Cause {
         Failure::Declined(objection) => match objection {
             Objection::LostPage => Cause::DataLost,
             Objection::DamagedKey => Cause::TooFewReplicas,
+            Objection::NoRoomForAnyAttempt => Cause::DiskFull,
             Objection::TooManyPages { .. }
             | Objection::TooManyCommands
             | Objection::Unreadable(_)

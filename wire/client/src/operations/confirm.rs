@@ -7,15 +7,18 @@ use anser_model::state::register::Request;
 use anser_proto::client::ClientRequest;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::retry::DueConfirmations;
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 /// Most requests in flight.
 const SENDING_MAX: usize = 256;
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a client that closes waits for its confirmations.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Spawns the task. It ends soon after the last clone of the client is dropped.
 pub(crate) fn spawn(shared: &Arc<ClientCore>) {
@@ -27,7 +30,12 @@ pub(crate) fn spawn(shared: &Arc<ClientCore>) {
             while sending.len() < SENDING_MAX
                 && let Some(due) = shared.confirmations.take_due()
             {
-                sending.spawn(send(Arc::clone(&shared), due));
+                let in_flight = Arc::clone(&shared.confirmations.sending).try_read_owned();
+                let shared = Arc::clone(&shared);
+                sending.spawn(async move {
+                    send(&shared, due).await;
+                    drop(in_flight);
+                });
             }
             let next_due = shared.confirmations.next_due().filter(|_| sending.len() < SENDING_MAX);
             drop(shared);
@@ -40,7 +48,19 @@ pub(crate) fn spawn(shared: &Arc<ClientCore>) {
     });
 }
 
-async fn send(shared: Arc<ClientCore>, due: DueConfirmations<RegisterName, ()>) {
+/// Sends the confirmations of a client that closes. Their replies could hold up the writes of other clients.
+pub(crate) async fn flush(shared: &ClientCore) {
+    let queued = std::iter::from_fn(|| shared.confirmations.take_next()).take(SENDING_MAX);
+    let requests: Vec<_> = queued.map(|due| send(shared, due)).collect();
+    let sent = async {
+        join_all(requests).await;
+        drop(shared.confirmations.sending.write().await);
+    };
+    // The remaining replies expire.
+    let _sent = timeout(FLUSH_TIMEOUT, sent).await;
+}
+
+async fn send(shared: &ClientCore, due: DueConfirmations<RegisterName, ()>) {
     let (keyspace, key) = &due.key;
     let request = |_, _, _| {
         ClientRequest::Execute(Box::new(ExecuteRequest {

@@ -6,7 +6,7 @@ use anser_proto::Tick;
 use anser_proto::retry::{ConfirmationQueue, DueConfirmations};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
 
 /// A confirmation is discarded after this many failed requests. Its reply expires with its call's timeout.
@@ -20,12 +20,14 @@ pub(crate) struct Confirmations {
     created: Instant,
     /// Notified when a confirmation is due earlier than all others, and when the client ends.
     pub wake: Arc<Notify>,
+    /// Each request of confirmations in flight holds it for reading.
+    pub sending: Arc<RwLock<()>>,
 }
 
 impl Confirmations {
     pub fn new() -> Confirmations {
         let queue = Mutex::new(ConfirmationQueue::new(FAILURES_MAX));
-        Confirmations { queue, created: Instant::now(), wake: Arc::default() }
+        Confirmations { queue, created: Instant::now(), wake: Arc::default(), sending: Arc::default() }
     }
 
     /// Adds the confirmations of a request that has ended with replies of this size.
@@ -45,6 +47,11 @@ impl Confirmations {
 
     pub fn take_due(&self) -> Option<DueConfirmations<RegisterName, ()>> {
         self.queue().take_due(self.now())
+    }
+
+    /// Like [`Confirmations::take_due`], without waiting.
+    pub fn take_next(&self) -> Option<DueConfirmations<RegisterName, ()>> {
+        self.queue().take_next()
     }
 
     pub fn put_back(&self, due: DueConfirmations<RegisterName, ()>) {

@@ -3,6 +3,7 @@
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use crate::client::{ClientReply, Failure, Outcome};
+use crate::objection::Objection;
 use crate::{Body, Refusal};
 use anser_model::Hlc;
 
@@ -43,10 +44,10 @@ impl Attempt {
     /// The request was sent, and then the connection was lost.
     pub const LOST: Attempt = unknown("the connection was lost before the reply arrived");
 
-    /// Whether this is the decided result of a request in a linearizable keyspace: a success, or the failed
-    /// condition of a put with a context. No other attempt can then have another effect.
+    /// Whether this is the decided result of a request in a linearizable keyspace: a success, the failed
+    /// condition of a put with a context, or a kept refusal. No other attempt can then have another effect.
     pub fn is_decided(&self) -> bool {
-        matches!(self, Attempt::Done(_))
+        matches!(self, Attempt::Done(_) | Attempt::Denied(Failure::Declined(Objection::NoRoomForAnyAttempt)))
             || matches!(self, Attempt::Denied(failure) if failure.mismatch().is_some())
     }
 

@@ -110,6 +110,11 @@ impl<K: Clone + Ord, C: Clone> ConfirmationQueue<K, C> {
         Some(DueConfirmations { confirmations: self.take(&key), key, context, failures })
     }
 
+    /// Removes the confirmations that are due next, however far off that is, for a receiver that stops.
+    pub fn take_next(&mut self) -> Option<DueConfirmations<K, C>> {
+        self.take_due(self.next_due()?)
+    }
+
     fn add(&mut self, key: K, mut owed: Owed<C>, now: Tick) {
         if owed.confirmations.is_empty() || self.queued + owed.confirmations.len() > QUEUED_MAX {
             return;
@@ -182,9 +187,8 @@ mod tests {
         let mut queue = Queue::new(3);
         queue.push("a", (), confirmations(0..QUEUED_MAX as u64), 0, Tick(0));
         queue.push("b", (), confirmations(0..1), 0, Tick(0));
-        let sizes: Vec<_> = core::iter::from_fn(|| queue.take_due(Tick(u64::MAX)))
-            .map(|due| due.confirmations.len())
-            .collect();
+        let sizes: Vec<_> =
+            core::iter::from_fn(|| queue.take_next()).map(|due| due.confirmations.len()).collect();
         assert_eq!(sizes, [CONFIRMATIONS_MAX; QUEUED_MAX / CONFIRMATIONS_MAX]);
     }
 }

@@ -191,9 +191,8 @@ impl RetryDriver {
     pub fn next(&mut self, elapsed: Duration, jitter: f64) -> RetryStep {
         let left = self.left(elapsed);
         if let Some(keeping) = &mut self.keeping
-            && let Some(node_ms) = keeping.restamp_ms.take()
+            && let Some(node_ms) = keeping.take_restamp_ms()
         {
-            keeping.is_restamped = true;
             return RetryStep::Restamp { node_ms };
         }
         // A reissued write first waits until the nodes accept its new timestamp. A put also needs a new
@@ -304,11 +303,15 @@ impl RetryDriver {
             {
                 // A new timestamp shows that the cluster has been upgraded, and that this node is behind.
                 // Without its extension, such an attempt could pass a horizon that covers the first one.
-                if self.keeping.as_ref().is_some_and(|keeping| keeping.is_restamped) {
+                if self.keeping.as_ref().is_some_and(|keeping| keeping.is_restamped()) {
                     return self.record(Attempt::NotReady);
                 }
                 self.is_extension_refused = true;
                 return None;
+            }
+            Attempt::Denied(Failure::Declined(Objection::NoRoomForAnyAttempt)) => {
+                self.pass.policy.exclude_earlier_attempts();
+                return self.pass.policy.record(Attempt::Denied(Failure::DiskFull));
             }
             Attempt::Overloaded | Attempt::NotReady => self.refused = self.refused.saturating_add(1),
             // An update is not idempotent: a second attempt could apply an increment twice.

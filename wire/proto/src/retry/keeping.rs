@@ -5,12 +5,16 @@
 
 use alloc::vec::Vec;
 use anser_model::state::register::{ASKING_MS_MAX, Keeping, ReplyConfirmation, Request};
-use anser_model::{Hlc, RequestId};
+use anser_model::{Hlc, RequestId, backoff};
 use core::mem;
 use core::time::Duration;
 
 /// A new timestamp follows the nodes' clocks, which may be this far ahead of the receiver's.
 const CLOCK_MARGIN_MS: u64 = 1_000;
+/// From the second one on, a new timestamp is ahead of the node's time by a lead in this range. The horizon
+/// of a busy key may trail the present by less than an attempt needs to reach its proposal.
+const LEAD_MS_FIRST: u64 = 50;
+const LEAD_MS_MAX: u64 = 800;
 
 #[derive(Debug)]
 pub(super) struct ReplyKeeping {
@@ -23,7 +27,7 @@ pub(super) struct ReplyKeeping {
     /// Whether the last attempt has no result yet.
     pub is_in_flight: bool,
     pub is_decided: bool,
-    pub is_restamped: bool,
+    restamps: u32,
     /// The time that a node has asked for, until the next step passes it on.
     pub restamp_ms: Option<u64>,
 }
@@ -39,18 +43,33 @@ struct Attempts {
 impl ReplyKeeping {
     pub fn new(asking: Duration, carried: Vec<ReplyConfirmation>) -> ReplyKeeping {
         ReplyKeeping {
-            asking_ms: u64::try_from(asking.as_millis()).unwrap_or(u64::MAX).min(ASKING_MS_MAX),
+            asking_ms: u64::try_from(asking.as_millis())
+                .unwrap_or(u64::MAX)
+                .min(ASKING_MS_MAX - CLOCK_MARGIN_MS),
             carried,
             attempts: None,
             is_in_flight: false,
             is_decided: false,
-            is_restamped: false,
+            restamps: 0,
             restamp_ms: None,
         }
     }
 
     pub fn asking(&self) -> Duration {
         Duration::from_millis(self.asking_ms)
+    }
+
+    pub fn is_restamped(&self) -> bool {
+        self.restamps > 0
+    }
+
+    /// The least time of the next attempt's new timestamp, if it needs one.
+    pub fn take_restamp_ms(&mut self) -> Option<u64> {
+        let node_ms = self.restamp_ms.take()?;
+        let repetitions = self.restamps.checked_sub(1);
+        self.restamps = self.restamps.saturating_add(1);
+        let lead_ms = repetitions.map_or(0, |repetitions| backoff(LEAD_MS_FIRST, LEAD_MS_MAX, repetitions));
+        Some(node_ms.saturating_add(lead_ms))
     }
 
     pub fn extend(&mut self, request: &mut Request) {

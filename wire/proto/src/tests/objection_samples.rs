@@ -19,6 +19,7 @@ pub(super) fn samples() -> Vec<Body> {
         Objection::Reserved,
         Objection::InvalidSnapshot,
         Objection::ExtensionUnsupported,
+        Objection::NoRoomForAnyAttempt,
     ];
     let reply =
         |objection: Objection| ClientReply { clock: Hlc(7), outcome: Outcome::Failed(objection.into()) };
@@ -39,5 +40,6 @@ pub(super) fn name(objection: &Objection) -> &'static str {
         Objection::InvalidSnapshot => "invalid snapshot",
         Objection::ExtensionUnsupported => "extension unsupported",
         Objection::DamagedKey => "damaged key",
+        Objection::NoRoomForAnyAttempt => "no room for any attempt",
     }
 }

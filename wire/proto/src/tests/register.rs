@@ -119,7 +119,12 @@ pub(super) fn samples() -> Vec<Body> {
         RegisterReply::Proposed {
             state: STATE,
             id: ID,
-            verdicts: vec![Verdict::Withheld, Verdict::NoRoom, Verdict::Forgotten],
+            verdicts: vec![
+                Verdict::Withheld,
+                Verdict::NoRoom,
+                Verdict::Forgotten,
+                Verdict::NoRoomForAnyAttempt,
+            ],
             gc_generation,
         },
     ];

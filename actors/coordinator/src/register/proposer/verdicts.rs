@@ -9,6 +9,7 @@ use anser_machine::{Count, RegisterCount};
 use anser_model::operation::Reply;
 use anser_model::state::register::Verdict;
 use anser_proto::client::Failure;
+use anser_proto::objection::Objection;
 
 impl Proposer {
     /// Answers the calls of a decided batch, or returns them to the queue.
@@ -64,6 +65,7 @@ fn result(
             cx.view.learn_stamp(after);
             Err(Setback::Final(behind(after.max(cx.view.clock()))))
         }
+        Verdict::NoRoomForAnyAttempt => Err(Setback::Final(Objection::NoRoomForAnyAttempt.into())),
         Verdict::NoRoom => Err(no_room(lacks_room)),
         Verdict::Blocked | Verdict::Backlogged | Verdict::Withheld => {
             unreachable!("a blocked call returns to the queue")

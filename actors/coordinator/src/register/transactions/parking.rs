@@ -180,8 +180,10 @@ impl Parking {
             return;
         }
         let has_progressed = queue.batched().any(may_end_withholding);
-        // The confirmations of the batch are decided, also those of the calls that return to the queue.
-        for extension in queue.batched_at(|_| true).filter_map(|call| call.request.extension.as_mut()) {
+        // The confirmations of the batch are decided, also those of the calls that return to the queue. A
+        // proposal that only decides the root of a collection has left its calls out.
+        let proposed = queue.batched_at(|at| at < verdicts.len());
+        for extension in proposed.filter_map(|call| call.request.extension.as_mut()) {
             extension.confirmations.clear();
         }
         let is_withheld = |at: usize| verdicts.get(at) == Some(&Verdict::Withheld);

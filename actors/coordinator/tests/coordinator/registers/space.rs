@@ -2,6 +2,7 @@
 
 use super::*;
 use anser_machine::{DiskSpace, Event, Fact, SpaceLevel};
+use anser_model::state::register::Keeping;
 use anser_proto::Version;
 
 const DISK_FULL: Outcome = Outcome::Failed(Failure::DiskFull);
@@ -126,4 +127,15 @@ fn disk_that_fills_during_a_round_moves_values_to_the_next_proposer_and_keeps_de
     let forward = sent.remove(sent.iter().position(|message| label(message).1 == "forward_execute").unwrap());
     assert_eq!((label(&forward).0, &attempts(&forward)[0].commands[..]), (2, &[INCREMENT][..]));
     assert_eq!(reply(&sent), Reply::Deleted { existed: true });
+}
+
+#[test]
+fn retry_whose_reply_is_kept_learns_that_it_was_refused() {
+    let mut bank = with_low(&[2, 3]);
+    learn_of_shortage(&mut bank);
+    let mut retry = bank.request(INCREMENT);
+    retry.request.retry = true;
+    let keeping = Keeping { first: retry.request.issued, until: Hlc::from_ms(WALL_MS + 60_000) };
+    retry.request.extension.get_or_insert_default().keeping = Some(keeping);
+    assert_eq!(outcome(&bank.run_request(retry)), Outcome::Failed(Objection::NoRoomForAnyAttempt.into()));
 }

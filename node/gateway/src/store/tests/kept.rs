@@ -106,3 +106,13 @@ fn dropped_request_is_confirmed_once_its_key_is_available() {
         assert_eq!(attempts[unanswered..], [Request::confirming(confirmation_of(&attempts[0]).into())]);
     });
 }
+
+#[test]
+fn gateway_that_stops_confirms_without_a_pause() {
+    run(async |store, caller, fake, _| {
+        execute(store, caller, TAKE).await.unwrap();
+        store.flush_confirmations().await;
+        let [take, last] = &attempts(fake)[..] else { panic!("{:?}", attempts(fake)) };
+        assert_eq!(last.confirmations(), confirmation_of(take));
+    });
+}

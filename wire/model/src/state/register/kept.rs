@@ -15,7 +15,7 @@
 //!
 //! ```text
 //! has dropped 1 | if dropped: first 8, until 8
-//!               | count | (request ID hash 8, receiver 8, first 8, until 8, was retry 1, overdue 1, heard,
+//!               | count | (request ID hash 8, receiver 8, first 8, until 8, flags 1, overdue 1, heard,
 //!                          length, replies)*
 //! ```
 
@@ -48,6 +48,8 @@ pub const CROWDED_SILENCE_MS: u64 = 15_000;
 const EARLY_PARTS: u64 = 8;
 /// The clocks of a receiver and of a proposer may differ by this much.
 const EXPIRY_MARGIN_MS: u64 = 1_000;
+const FLAG_RETRY: u8 = 1;
+const FLAG_NO_ROOM: u8 = 2;
 /// Maximum size of a reply's encoding, without its content.
 const HEADER_BYTES_MAX: usize = 4 * 8 + 2 + 2 * 10;
 const ENCODED_BYTES_MIN: usize = 4 * 8 + 2 + 2;
@@ -67,12 +69,22 @@ struct KeptReply {
     receiver: u64,
     keeping: Keeping,
     was_retry: bool,
+    /// Whether the request was refused for lack of disk space. It then has no content.
+    had_no_room: bool,
     /// How often it has been found overdue since its receiver last asked.
     overdue: u8,
     /// The Unix time at which its receiver last asked, or it was last found overdue.
     heard_ms: u64,
     /// A `Vec<Reply>` in postcard.
     content: Bytes,
+}
+
+/// The result that a register keeps for a request.
+#[derive(Clone, Debug)]
+pub(super) enum KeptResult<R> {
+    Replies(R),
+    /// No attempt of the request has been or will be applied.
+    NoRoom,
 }
 
 impl KeptReply {
@@ -112,12 +124,15 @@ impl KeptReplies {
 
     /// The kept reply of a request, whose receiver has thereby shown that it is alive. The inner `None` is a
     /// reply that this build cannot decode.
-    pub(super) fn ask(&mut self, request: &Request, now_ms: u64) -> Option<Option<Vec<Reply>>> {
+    pub(super) fn ask(&mut self, request: &Request, now_ms: u64) -> Option<KeptResult<Option<Vec<Reply>>>> {
         let hash = request.rid.hash64();
         let reply = self.replies.iter_mut().find(|reply| reply.hash == hash)?;
         reply.overdue = 0;
         reply.heard_ms = now_ms;
-        Some(postcard::from_bytes(&reply.content).ok())
+        Some(match reply.had_no_room {
+            true => KeptResult::NoRoom,
+            false => KeptResult::Replies(postcard::from_bytes(&reply.content).ok()),
+        })
     }
 
     /// The timestamp up to which a first attempt may belong to a dropped reply.
@@ -125,15 +140,26 @@ impl KeptReplies {
         self.dropped.map(|dropped| dropped.first).unwrap_or_default()
     }
 
-    pub(super) fn keep(&mut self, request: &Request, keeping: Keeping, replies: &[Reply], now_ms: u64) {
+    pub(super) fn keep(
+        &mut self,
+        request: &Request,
+        keeping: Keeping,
+        result: KeptResult<&[Reply]>,
+        now_ms: u64,
+    ) {
+        let content = match result {
+            KeptResult::Replies(replies) => postcard::to_allocvec(replies).unwrap_or_default().into(),
+            KeptResult::NoRoom => Bytes::new(),
+        };
         self.replies.push(KeptReply {
             hash: request.rid.hash64(),
             receiver: receiver_of(request),
             keeping,
             was_retry: request.retry,
+            had_no_room: matches!(result, KeptResult::NoRoom),
             overdue: 0,
             heard_ms: now_ms,
-            content: postcard::to_allocvec(replies).unwrap_or_default().into(),
+            content,
         });
     }
 
@@ -229,7 +255,9 @@ impl KeptReplies {
             out.extend_from_slice(&reply.hash.to_le_bytes());
             out.extend_from_slice(&reply.receiver.to_le_bytes());
             put_keeping(out, reply.keeping);
-            out.extend_from_slice(&[u8::from(reply.was_retry), reply.overdue]);
+            let flag = |flag, is_set| if is_set { flag } else { 0 };
+            out.push(flag(FLAG_RETRY, reply.was_retry) | flag(FLAG_NO_ROOM, reply.had_no_room));
+            out.push(reply.overdue);
             put_varint(out, reply.heard_ms);
             put_length_prefixed(out, &reply.content);
         }
@@ -237,7 +265,8 @@ impl KeptReplies {
 
     /// `keep` returns its argument, or nothing to strip the contents.
     pub(super) fn read(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeptReplies> {
-        let dropped = if read_bool(reader)? { Some(read_keeping(reader)?) } else { None };
+        let dropped =
+            if reader.byte().filter(|byte| *byte <= 1)? == 1 { Some(read_keeping(reader)?) } else { None };
         let count = reader.count(ENCODED_BYTES_MIN)?;
         let replies = (0..count).map(|_| read_reply(reader, &keep)).collect::<Option<_>>()?;
         let kept = KeptReplies { replies, dropped };
@@ -254,18 +283,16 @@ fn read_keeping(reader: &mut ByteReader<'_>) -> Option<Keeping> {
     Some(Keeping { first: Hlc(reader.u64()?), until: Hlc(reader.u64()?) })
 }
 
-fn read_bool(reader: &mut ByteReader<'_>) -> Option<bool> {
-    reader.byte().filter(|byte| *byte <= 1).map(|byte| byte == 1)
-}
-
 fn read_reply(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeptReply> {
     let hash = reader.u64()?;
     let receiver = reader.u64()?;
     let keeping = read_keeping(reader)?;
-    let was_retry = read_bool(reader)?;
+    let flags = reader.byte().filter(|flags| flags & !(FLAG_RETRY | FLAG_NO_ROOM) == 0)?;
+    let was_retry = flags & FLAG_RETRY != 0;
+    let had_no_room = flags & FLAG_NO_ROOM != 0;
     let overdue = reader.byte()?;
     let heard_ms = reader.canonical_varint()?;
     let length = reader.count(1)?;
     let content = keep(reader.take(length)?);
-    Some(KeptReply { hash, receiver, keeping, was_retry, overdue, heard_ms, content })
+    Some(KeptReply { hash, receiver, keeping, was_retry, had_no_room, overdue, heard_ms, content })
 }

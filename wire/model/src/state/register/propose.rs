@@ -12,6 +12,7 @@ mod keeping;
 mod paging;
 mod transaction;
 
+use super::kept::KeptResult;
 use super::{Backing, Ballot, Proposal, ProposalId, Register, Request};
 use crate::hlc::Hlc;
 use crate::operation::{
@@ -100,6 +101,8 @@ pub enum Verdict {
     /// This attempt was not applied. Another attempt may have been, and its reply is no longer kept. Unlike
     /// `TooOld`, it holds for every timestamp.
     Forgotten,
+    /// Like `NoRoom`, for the retry of a request whose reply is kept. It holds for every attempt.
+    NoRoomForAnyAttempt,
 }
 
 impl Register {
@@ -232,7 +235,11 @@ impl Proposal {
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         // A request that was applied gets its recorded result, even if it would be refused or blocked now.
-        let kept = self.kept.as_mut().and_then(|kept| kept.ask(request, proposer.clock.ms()));
+        let kept = match self.kept.as_mut().and_then(|kept| kept.ask(request, proposer.clock.ms())) {
+            Some(KeptResult::Replies(replies)) => Some(replies),
+            Some(KeptResult::NoRoom) => return Verdict::NoRoomForAnyAttempt,
+            None => None,
+        };
         if let Some(recorded) = kept.or_else(|| self.recent.find(request)) {
             let recorded = recorded.and_then(|recorded| self.expand_record(batch, request, recorded));
             let replies = recorded.map(|recorded| self.repeat(batch, request, recorded));
@@ -254,7 +261,7 @@ impl Proposal {
             return Verdict::TooNew;
         }
         if !proposer.has_room && self.needs_room(request) {
-            return Verdict::NoRoom;
+            return self.refuse_for_room(proposer, request);
         }
         // A request that must wait is not recorded, so it can be proposed again under the same ID.
         if is_blocked {
@@ -271,12 +278,8 @@ impl Proposal {
         let replies = self.apply(batch, request);
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
         if let Some(keeping) = request.keeping() {
-            self.kept.get_or_insert_default().keep(
-                request,
-                keeping,
-                request.recorded_part(&replies),
-                proposer.clock.ms(),
-            );
+            let result = KeptResult::Replies(request.recorded_part(&replies));
+            self.kept.get_or_insert_default().keep(request, keeping, result, proposer.clock.ms());
         } else if let Some(record) = request.delivery_record(&replies) {
             self.recent.record(request, &record);
         } else {

@@ -4,7 +4,8 @@
 //! (I-33): when its reply ends, a horizon or the record of dropped replies covers all those timestamps.
 
 use super::{ProposingReplica, Request, Verdict};
-use crate::state::register::{KEPT_BYTES_MAX, Proposal};
+use crate::state::register::kept::KeptResult;
+use crate::state::register::{ASKING_MS_MAX, KEPT_BYTES_MAX, Proposal};
 
 impl Proposal {
     /// Removes the replies that a batch confirms, and those that have expired.
@@ -43,8 +44,18 @@ impl Proposal {
         } else if may_be_dropped || request.issued > keeping.until {
             Some(Verdict::Forgotten)
         } else {
-            (keeping.first > proposer.issued_max).then_some(Verdict::TooNew)
+            let until_max_ms = proposer.issued_max.ms().saturating_add(ASKING_MS_MAX);
+            (keeping.first > proposer.issued_max || keeping.until.ms() > until_max_ms)
+                .then_some(Verdict::TooNew)
         }
+    }
+
+    /// Refuses a request that adds data. The refusal of a retry is kept, since its receiver would otherwise
+    /// stay in doubt until there is room, and might hold up the calls that make room.
+    pub(super) fn refuse_for_room(&mut self, proposer: &ProposingReplica, request: &Request) -> Verdict {
+        let Some(keeping) = request.keeping().filter(|_| request.retry) else { return Verdict::NoRoom };
+        self.kept.get_or_insert_default().keep(request, keeping, KeptResult::NoRoom, proposer.clock.ms());
+        Verdict::NoRoomForAnyAttempt
     }
 
     /// Whether a write must wait until replies have been confirmed.

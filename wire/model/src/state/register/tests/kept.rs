@@ -299,3 +299,25 @@ fn lack_of_room_refuses_only_new_data() {
     queue.replica.has_room = true;
     assert_eq!(queue.run(&refused), length(4));
 }
+
+#[test]
+fn refusal_of_a_retry_for_lack_of_room_holds_for_its_delayed_first_attempt() {
+    let mut queue = Queue::new(1, 1);
+    let first = Request { commands: vec![put(Expiry::Never, Condition::None)], ..queue.pop(1) };
+    queue.replica.has_room = false;
+    assert_eq!(queue.run(&first), Verdict::NoRoom);
+    assert_eq!(queue.run(&again(&first)), Verdict::NoRoomForAnyAttempt);
+    let state = KeyState::from(queue.register.clone());
+    assert_eq!(KeyState::decode(&state.encode()), Ok(state));
+    queue.replica.has_room = true;
+    assert_eq!(queue.run(&first), Verdict::NoRoomForAnyAttempt);
+    queue.confirm(&first);
+    assert_eq!(queue.run(&first), Verdict::Forgotten);
+}
+
+#[test]
+fn receiver_cannot_ask_for_longer_than_the_limit() {
+    let mut queue = Queue::new(1, 1);
+    let pop = queue.pop_for(1, ASKING_MS_MAX + DAY_MS);
+    assert_eq!(queue.run(&pop), Verdict::TooNew);
+}

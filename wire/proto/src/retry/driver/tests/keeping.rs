@@ -4,6 +4,7 @@ use super::*;
 use anser_model::{Hlc, RequestId};
 
 const UNSUPPORTED: Attempt = Attempt::Denied(Failure::Declined(Objection::ExtensionUnsupported));
+const NO_ROOM: Attempt = Attempt::Denied(Failure::Declined(Objection::NoRoomForAnyAttempt));
 const EARLIER: ReplyConfirmation = ReplyConfirmation { hash: 1, latest: Hlc(1) };
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -30,6 +31,7 @@ fn write_in_doubt_continues_until_its_reply_is_known_or_forgotten() {
         (vec![LOST, DOWN, DOWN, DONE], "try 0, retry 1, retry 2, wait, retry 0, done"),
         (vec![LOST, DISK_FULL, DONE], "try 0, retry 1, wait, retry 1, done"),
         (vec![LOST, BAD_CLOCK, DONE], "try 0, retry 1, wait, restamp, retry 1, done"),
+        (vec![LOST, NO_ROOM], "try 0, retry 1, failed"),
         (vec![LOST, TOO_OLD], "try 0, retry 1, unknown"),
         (vec![UNSUPPORTED, DONE], "try 0, try 0, done"),
         (vec![LOST, UNSUPPORTED, BAD_CLOCK], "try 0, retry 1, retry 1, unknown"),
@@ -63,6 +65,7 @@ fn confirmation_is_owed_unless_the_request_has_failed() {
     let own = ReplyConfirmation { hash: RequestId { writer: 1, seq: 1 }.hash64(), latest: Hlc::from_ms(9) };
     for (result, expected) in [
         (Some(DONE), vec![own]),
+        (Some(NO_ROOM), vec![own]),
         (Some(LOST), vec![EARLIER, own]),
         (None, vec![EARLIER, own]),
         (Some(Overloaded), vec![EARLIER]),
@@ -84,4 +87,19 @@ fn kept_reply_is_asked_for_beyond_the_retry_window() {
         assert_eq!(driver.prolong(TIMEOUT, 2 * TIMEOUT_MAX), is_prolonged);
         assert!(!driver.prolong(TIMEOUT, HOUR));
     }
+}
+
+#[test]
+fn repeated_new_timestamps_get_ahead_of_a_busy_horizon() {
+    let mut driver = keeping();
+    driver.record(LOST);
+    let mut leads_ms = Vec::new();
+    while leads_ms.len() < 7 {
+        match driver.next(START, 0.5) {
+            RetryStep::Try { .. } => _ = driver.record(BAD_CLOCK),
+            RetryStep::Restamp { node_ms } => leads_ms.push(node_ms - 7),
+            step => assert!(matches!(step, RetryStep::Wait(_)), "{step:?}"),
+        }
+    }
+    assert_eq!(leads_ms, [0, 50, 100, 200, 400, 800, 800]);
 }
