@@ -125,7 +125,10 @@ impl ReadPass<'_> {
         let Err(error) = result else { return Ok(replies) };
         match self.read.delivery(&replies) {
             // The consumer could recover neither these entries, nor those of the failed stream.
-            StreamDelivery::Final => Ok(replies),
+            StreamDelivery::Final => {
+                self.read.omit_pending(&mut replies);
+                Ok(replies)
+            }
             StreamDelivery::Nothing => Err(error),
             _ if error.is_unknown() => Err(error),
             // `UNKNOWN` would make the consumer repeat the same read forever.

@@ -121,6 +121,15 @@ impl StreamRead {
         deliveries.max().unwrap_or(StreamDelivery::Nothing)
     }
 
+    /// Leaves out the reads of pending entries, whose replies may lack pages (I-332).
+    pub fn omit_pending(&self, replies: &mut [Reply]) {
+        for ((_, command), reply) in self.parts.iter().zip(replies) {
+            if is_read_of_pending(command) {
+                *reply = Reply::Nil;
+            }
+        }
+    }
+
     /// The request's reply, given those of its parts in order. A part with `Nil` or no reply is left out.
     pub fn frame(&self, replies: Vec<Reply>) -> Frame {
         if !self.has_delivered(&replies)

@@ -84,6 +84,16 @@ fn failure_of_one_stream_replaces_no_entries_if_that_would_recover_nothing() {
 }
 
 #[test]
+fn unacknowledged_delivery_is_returned_without_the_incomplete_pending_entries() {
+    run_with_two_streams(unavailable, async |client, is_failing| {
+        add_pending(client, "c", 1, 1).await;
+        is_failing.set(true);
+        let reply = client.run("XREADGROUP GROUP g c NOACK STREAMS a c b > 0 0").await;
+        assert_eq!(reply, delivered("a", "1-0"));
+    });
+}
+
+#[test]
 fn read_of_pending_entries_omits_no_failed_stream() {
     run_with_two_streams(unavailable, async |client, is_failing| {
         client.run("XREADGROUP GROUP g c STREAMS a b > >").await;
