@@ -179,6 +179,11 @@ impl Store {
         self.node_wide().mailboxes.removal.cancelled().await;
     }
 
+    /// Whether the node has left its cluster for good.
+    fn is_removed(&self) -> bool {
+        self.node_wide().mailboxes.removal.is_cancelled()
+    }
+
     /// A token that is cancelled when the node's next decommission begins.
     pub(crate) fn departure(&self) -> CancellationToken {
         self.node_wide().mailboxes.departure()

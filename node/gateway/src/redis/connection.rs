@@ -179,13 +179,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// Advances every stage once. Returns whether another pass may advance further.
     fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> Result<bool, Turn> {
         let has_waited = self.has_stalled_commands();
-        let mut has_advanced = self.closing.is_none() && self.read(cx);
+        let mut has_advanced = self.read(cx);
         if has_waited || self.input_watch.is_stale() {
             self.closing.get_or_insert(CloseReason::Stall);
             self.pipeline.halt();
         }
-        let is_dismissed = self.session.service.clients.is_dismissed(&self.session.client);
-        if is_dismissed {
+        if self.session.service.clients.is_dismissed(&self.session.client) {
             self.closing.get_or_insert(CloseReason::Shutdown);
         }
         if self.session.must_move(self.dispatcher.is_blocking()) {
@@ -193,9 +192,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         if self.socket.has_ended() || self.closing.is_some() {
             self.session.ending.cancel();
-        }
-        if self.socket.is_end_known() || is_dismissed {
-            self.session.parted.cancel();
         }
         self.track_departure();
         if self.is_paused {
@@ -225,13 +221,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
 
     /// Reads if input is needed, or if the running command must learn that its client has left.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
-        // An empty input is refilled even behind a barrier, whose error depends on whether commands follow.
-        if self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking() {
-            return self.socket.read(cx);
-        }
-        let has_room = self.socket.input.len() < LOOKAHEAD_BYTES_MAX;
-        if self.session.has_patient_block.get() && has_room {
-            return self.socket.read_ahead(cx);
+        if self.closing.is_none() {
+            // An empty input is refilled even behind a barrier, whose error depends on whether commands
+            // follow.
+            if self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking() {
+                return self.socket.read(cx);
+            }
+            let has_room = self.socket.input.len() < LOOKAHEAD_BYTES_MAX;
+            if self.session.has_patient_block.get() && has_room {
+                return self.socket.read_ahead(cx);
+            }
         }
         !self.pipeline.is_idle() && self.socket.peek(cx)
     }

@@ -215,7 +215,7 @@ impl Store {
                 RetryStep::Reroute(_) => driver.reroute(route, elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 RetryStep::GiveUp(error) => {
-                    let time = match delivery.is_awaited(driver) {
+                    let time = match delivery.is_awaited(driver) && !self.is_removed() {
                         true if has_timed_out => timeout * SLOW_REPLY_TIMEOUTS,
                         true => timeout,
                         false => persistence_time.saturating_sub(elapsed).min(timeout),

@@ -9,8 +9,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
-/// The input that is searched for further writes. Only behind a blocking pop is there more, and that is
-/// dropped.
+/// The input that is searched for further writes. Only behind a blocking pop can there be more.
 const SEARCHED_BYTES_MAX: usize = 512 << 10;
 /// A closed socket answers output with a reset within this time, after which every write fails.
 const RESET_WAIT: Duration = Duration::from_secs(1);
@@ -23,20 +22,25 @@ pub(super) enum Departure {
     Noticed,
     /// The time of the first output since.
     Probed(Instant),
+    /// The client has accepted output after [`RESET_WAIT`].
+    Reading,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// Abandons the unfinished writes once the input has ended. Also once the node closes the connection,
-    /// since it then reads no more.
+    /// since it then starts no further command.
     pub(super) fn track_departure(&mut self) {
         if self.closing.is_none() && !self.socket.is_end_known() {
             return;
+        }
+        if self.socket.is_end_known() || self.session.service.clients.is_stopping() {
+            self.session.parted.cancel();
         }
         let has_finished =
             self.pipeline.is_idle() && (self.closing.is_some() || !self.has_further_commands());
         if has_finished {
             self.session.abandonment.take();
-        } else if self.departure == Departure::Unnoticed {
+        } else if self.departure == Departure::Unnoticed && self.session.is_logged_in() {
             self.departure = Departure::Noticed;
             self.abandon_writes();
         }
@@ -67,13 +71,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// Ends the waits of later writes if the client still reads. The rest of a long pipeline could otherwise
     /// make them fail.
     pub(super) fn note_write(&mut self, has_written: bool) {
-        if !has_written || self.socket.is_broken() {
-            return;
-        }
         match self.departure {
+            // It has left after all.
+            Departure::Reading if self.socket.is_broken() => {
+                self.departure = Departure::Unnoticed;
+                self.track_departure();
+            }
+            _ if !has_written || self.socket.is_broken() => {}
             Departure::Noticed => self.departure = Departure::Probed(Instant::now()),
-            Departure::Probed(first) if first.elapsed() >= RESET_WAIT => _ = self.session.abandonment.take(),
-            Departure::Unnoticed | Departure::Probed(_) => {}
+            Departure::Probed(first) if first.elapsed() >= RESET_WAIT => {
+                self.departure = Departure::Reading;
+                self.session.abandonment.take();
+            }
+            Departure::Unnoticed | Departure::Probed(_) | Departure::Reading => {}
         }
     }
 }

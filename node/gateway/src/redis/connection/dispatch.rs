@@ -372,6 +372,6 @@ async fn outwait_abandoned(
     if !is_blocking {
         return session.outwait_abandoned_for_barrier(start_by).await;
     }
-    // It waits as in an outage, since its worker might exit on an error. It takes nothing once that has left.
-    pop::note_outage(session, session.outwait_abandoned_patiently(Instant::now(), OUTAGE_MAX)).await
+    // It waits as in an outage, since its worker might exit on an error.
+    pop::note_outage(session, session.outwait_abandoned_patiently(start_by, OUTAGE_MAX)).await
 }

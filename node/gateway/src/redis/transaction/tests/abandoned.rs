@@ -163,6 +163,17 @@ fn abandoned_delete_does_not_destroy_the_item_of_a_later_blocking_move() {
 }
 
 #[test]
+fn blocking_pop_of_a_client_that_has_closed_its_sending_side_is_served_after_an_abandoned_push() {
+    run_stalled(false, async |[mut leaving, mut worker, ..], stall| {
+        stall.abandon(&mut leaving, "MULTI\nINCR count\nRPUSH jobs a\nEXEC\n").await;
+        worker.stream.write_all(b"BLPOP jobs 0\n").await.unwrap();
+        worker.stream.shutdown().await.unwrap();
+        let (output, ()) = tokio::join!(remaining_output(&mut worker), stall.end_soon());
+        assert_eq!(output, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+    });
+}
+
+#[test]
 fn abandoned_script_that_has_not_named_a_key_yet_yields_to_its_later_write() {
     run_stalled(true, async |[mut leaving, mut client, ..], stall| {
         stall.abandon(&mut leaving, &format!("INCR count\n{OPEN_SCRIPT}")).await;

@@ -1,0 +1,97 @@
+//! Tests of commands whose outcome an outage leaves in doubt.
+
+use super::*;
+
+#[test]
+fn command_in_doubt_learns_its_result_after_an_outage() {
+    for (line, onset, expected) in [
+        ("LPOP jobs", Onset::LostReply, Frame::bulk("a")),
+        ("LPOP jobs", Onset::LostRequest, Frame::bulk("a")),
+        ("BLPOP jobs 1", Onset::LostReply, popped("a")),
+        ("LMOVE jobs active LEFT LEFT", Onset::LostCommitReply, Frame::bulk("a")),
+        ("BLMOVE jobs active LEFT LEFT 1", Onset::LostCommitReply, Frame::bulk("a")),
+    ] {
+        run(async |worker, _, outage| {
+            outage.begin(onset, 40);
+            assert_eq!(worker.run(line).await, expected, "{line}");
+            assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(1), "{line}");
+        });
+    }
+}
+
+#[test]
+fn write_in_doubt_that_takes_nothing_is_answered_before_its_client_times_out() {
+    run(async |producer, _, outage| {
+        outage.begin(Onset::LostReply, 30);
+        let sent = Instant::now();
+        assert!(is_error(&producer.run("RPUSH jobs c").await, "UNKNOWN"));
+        assert_eq!(sent.elapsed().as_secs(), 4);
+    });
+}
+
+#[test]
+fn block_in_doubt_learns_its_verdict_after_a_long_outage() {
+    for (lines, onset) in [
+        (["LPOP jobs", "INCR taken"], Onset::LostCommitReply),
+        (["LPOP jobs", "LLEN jobs"], Onset::LostReply),
+    ] {
+        run(async |worker, _, outage| {
+            outage.begin(onset, 40);
+            let expected = Frame::Array(vec![Frame::bulk("a"), Frame::Integer(1)]);
+            assert_eq!(worker.exec(lines.map(request)).await, expected, "{lines:?}");
+            assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(1), "{lines:?}");
+        });
+    }
+}
+
+#[test]
+fn move_in_doubt_is_given_up_once_its_client_has_left() {
+    run(async |worker, _, outage| {
+        outage.begin(Onset::LostCommitReply, 50);
+        send(worker, "LMOVE jobs active LEFT LEFT\n").await;
+        sleep(Duration::from_secs(20)).await;
+        worker.stream.shutdown().await.unwrap();
+        assert!(remaining_output(worker).await.starts_with("-UNKNOWN"));
+    });
+}
+
+#[test]
+fn pop_in_doubt_is_given_up_if_its_client_leaves_behind_further_commands() {
+    run(async |worker, _, outage| {
+        outage.begin(Onset::LostReply, 100);
+        send(worker, "LPOP jobs\nPING\nPING\n").await;
+        sleep(Duration::from_secs(20)).await;
+        worker.stream.shutdown().await.unwrap();
+        assert!(remaining_output(worker).await.starts_with("-UNKNOWN"));
+    });
+}
+
+#[test]
+fn pop_in_doubt_outlasts_the_start_of_a_decommission() {
+    run(async |worker, _, outage| {
+        outage.begin(Onset::LostReply, 30);
+        send(worker, "LPOP jobs\n").await;
+        sleep(Duration::from_secs(1)).await;
+        outage.begin_decommission();
+        assert_eq!(remaining_output(worker).await, "$1\r\na\r\n");
+    });
+}
+
+#[test]
+fn pop_in_doubt_of_a_closing_connection_ends_with_its_client_or_its_node() {
+    for is_node_removed in [false, true] {
+        run(async |worker, _, outage| {
+            outage.begin(Onset::LostReply, 100);
+            send(worker, "LPOP jobs\n").await;
+            sleep(Duration::from_secs(1)).await;
+            outage.begin_decommission();
+            sleep(Duration::from_secs(20)).await;
+            if is_node_removed {
+                worker.fake.mailboxes.set_removed();
+            } else {
+                worker.stream.shutdown().await.unwrap();
+            }
+            assert!(remaining_output(worker).await.starts_with("-UNKNOWN"));
+        });
+    }
+}
