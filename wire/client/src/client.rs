@@ -107,8 +107,8 @@ impl Client {
     }
 
     /// Closes the connections of this client and all its clones, and notifies the nodes. Do not use the
-    /// client afterwards. After a pop, it first waits up to a second until the key has dropped its copy of the
-    /// element.
+    /// client afterwards. After a pop, it first waits up to a second until the key has dropped its copy of
+    /// the element.
     ///
     /// Dropping the last clone also closes the connections, but if the process exits immediately, the nodes
     /// notice only after an idle timeout.

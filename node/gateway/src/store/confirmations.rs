@@ -8,13 +8,14 @@ use super::{Keyspace, Store};
 use crate::auth::Caller;
 use anser_model::state::register::{ASKING_MS_MAX, Request};
 use anser_model::{Key, KeyspaceId};
-use anser_proto::client::ClientRequest;
+use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{ConfirmationQueue, DueConfirmations, RetryDriver};
+use anser_proto::retry::{Attempt, ConfirmationQueue, DueConfirmations, RetryDriver, RetryRoute};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use std::cell::RefCell;
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -44,20 +45,57 @@ impl Default for Confirmations {
 
 /// The driver of a request. If the request's reply is kept, dropping this queues its confirmation.
 pub(super) struct ConfirmingDriver<'a> {
-    pub driver: RetryDriver,
+    driver: RetryDriver,
     /// The size of the replies, once they have arrived.
-    pub reply_bytes: usize,
+    reply_bytes: usize,
     store: &'a Store,
     delivery: &'a StoreDelivery<'a>,
 }
 
 impl<'a> ConfirmingDriver<'a> {
-    pub fn new(store: &'a Store, delivery: &'a StoreDelivery<'a>, mut driver: RetryDriver) -> Self {
+    pub fn new(
+        store: &'a Store,
+        delivery: &'a StoreDelivery<'a>,
+        timeout: Duration,
+        route: RetryRoute,
+    ) -> Self {
+        let mut driver = RetryDriver::new(delivery.kind(), delivery.bytes, timeout, route);
         if let Some(key) = delivery.kept_by {
             let owed = store.0.confirmations.queue.borrow_mut().take(&(delivery.keyspace.id, key.clone()));
             driver.keep_reply(Duration::from_millis(ASKING_MS_MAX), owed);
         }
         ConfirmingDriver { driver, reply_bytes: 0, store, delivery }
+    }
+
+    /// Adds to an attempt what the driver sends with it.
+    pub fn extended(&mut self, mut request: ClientRequest) -> ClientRequest {
+        if let ClientRequest::Execute(execute) = &mut request {
+            self.driver.extend(&mut execute.request);
+        }
+        request
+    }
+
+    /// Like [`RetryDriver::record`].
+    pub fn record(&mut self, attempt: Attempt) -> Option<Outcome> {
+        let outcome = self.driver.record(attempt)?;
+        if let (Outcome::Executed(executed), Some(_)) = (&outcome, self.delivery.kept_by) {
+            self.reply_bytes = executed.payload_bytes();
+        }
+        Some(outcome)
+    }
+}
+
+impl Deref for ConfirmingDriver<'_> {
+    type Target = RetryDriver;
+
+    fn deref(&self) -> &RetryDriver {
+        &self.driver
+    }
+}
+
+impl DerefMut for ConfirmingDriver<'_> {
+    fn deref_mut(&mut self) -> &mut RetryDriver {
+        &mut self.driver
     }
 }
 

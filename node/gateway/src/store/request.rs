@@ -16,7 +16,7 @@ use anser_model::ring::Permission;
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::{Attempt, RetryDriver, RetryKind, RetryRoute, RetryStep};
+use anser_proto::retry::{Attempt, OpError, RetryDriver, RetryKind, RetryRoute, RetryStep};
 use anser_proto::{Body, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -27,6 +27,7 @@ const DEADLINE_MS_PER_MIB: u64 = 250;
 /// A kept reply gets this multiple of the usual timeout after an attempt has run out of time. The reply may
 /// be large, and a round may need longer than the size of the request suggests.
 const SLOW_REPLY_TIMEOUTS: u32 = 4;
+const FORGOTTEN: &str = "the key no longer remembers requests of its age";
 /// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
 const BYTES_PER_PERMIT: usize = 8 << 10;
 
@@ -89,7 +90,7 @@ impl<'a> StoreDelivery<'a> {
         }
     }
 
-    fn kind(&self) -> RetryKind {
+    pub(super) fn kind(&self) -> RetryKind {
         match (self.keyspace.is_linearizable, self.is_write) {
             (true, _) => RetryKind::Linearizable,
             (false, true) if self.is_put => RetryKind::Put,
@@ -114,6 +115,15 @@ impl<'a> StoreDelivery<'a> {
             }
             _ => Duration::ZERO,
         }
+    }
+
+    fn error(&self, error: OpError) -> StoreError {
+        StoreError::of(error, self.is_write, &self.keyspace.name)
+    }
+
+    /// The error of an attempt that was not sent. An earlier attempt of a `retry` may have been applied.
+    fn refusal(&self, error: StoreError, retry: bool) -> StoreError {
+        if retry && self.is_write { StoreError::Unknown(error.to_string()) } else { error }
     }
 
     /// Whether a client waits for a reply that its register keeps.
@@ -150,9 +160,7 @@ impl Store {
         let persistence_time = delivery.persistence_time();
         let (mut rid, mut issued) = identities.issue(|| node.wall_ms());
         let route = RetryRoute::unmeasured(1);
-        let driver = RetryDriver::new(delivery.kind(), bytes, timeout, route);
-        let ConfirmingDriver { driver, reply_bytes, .. } =
-            &mut ConfirmingDriver::new(self, &delivery, driver);
+        let driver = &mut ConfirmingDriver::new(self, &delivery, timeout, route);
         let mut now = started;
         let mut has_timed_out = false;
         let mut is_first_attempt = true;
@@ -170,41 +178,28 @@ impl Store {
                 }
                 // A repeated pop could take an element that nobody receives.
                 RetryStep::Try { retry: true, .. } if delivery.is_abandoned(driver) => {
-                    return Err(StoreError::of(driver.error().clone(), is_write, &keyspace.name));
+                    return Err(delivery.error(driver.error().clone()));
                 }
                 RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
-                    let mut request = request(rid, issued, retry);
-                    if let ClientRequest::Execute(execute) = &mut request {
-                        driver.extend(&mut execute.request);
-                    }
-                    let attempt = match self.attempt(&delivery, request, deadline).await {
-                        Ok(attempt) => attempt,
-                        Err(error) if retry && is_write => {
-                            return Err(StoreError::Unknown(error.to_string()));
-                        }
-                        Err(error) => return Err(error),
-                    };
+                    let request = driver.extended(request(rid, issued, retry));
+                    let attempt = self.attempt(&delivery, request, deadline).await;
+                    let attempt = attempt.map_err(|error| delivery.refusal(error, retry))?;
                     if let Some(outcome) = driver.record(attempt) {
-                        if let (Outcome::Executed(executed), Some(_)) = (&outcome, delivery.kept_by) {
-                            *reply_bytes = executed.payload_bytes();
-                        }
                         return Ok(outcome);
                     }
                     has_timed_out = node.tick().since_us(now) > deadline.since_us(now) / 2;
                 }
                 // No attempt would follow. A client that has the same timeout must still see the refusal.
                 RetryStep::Wait(wait) if wait >= driver.left(elapsed) && !driver.error().maybe_applied => {
-                    let error = StoreError::of(driver.error().clone(), is_write, &keyspace.name);
-                    return Err(self.diagnose(error, has_timed_out));
+                    return Err(self.diagnose(delivery.error(driver.error().clone()), has_timed_out));
                 }
                 RetryStep::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
                 // A new timestamp would let it pass a register that has forgotten another node's attempt.
                 RetryStep::Reissue { node_ms: None }
                     if delivery.has_shared_id && keyspace.is_linearizable =>
                 {
-                    let reason = "the key no longer remembers requests of its age";
-                    return Err(StoreError::Unknown(reason.to_owned()));
+                    return Err(StoreError::Unknown(FORGOTTEN.to_owned()));
                 }
                 RetryStep::Reissue { node_ms } => {
                     (rid, issued) = identities.reissue(issued, node_ms, || node.wall_ms())
@@ -221,9 +216,7 @@ impl Store {
                         false => persistence_time.saturating_sub(elapsed).min(timeout),
                     };
                     if !driver.prolong(time, elapsed) {
-                        return Err(
-                            self.diagnose(StoreError::of(error, is_write, &keyspace.name), has_timed_out)
-                        );
+                        return Err(self.diagnose(delivery.error(error), has_timed_out));
                     }
                 }
             }

@@ -277,7 +277,8 @@ impl RetryDriver {
         true
     }
 
-    /// After [`RetryStep::Reissue`] or [`RetryStep::Restamp`], reports that nodes will accept the new timestamp only after `delay`.
+    /// After [`RetryStep::Reissue`] or [`RetryStep::Restamp`], reports that nodes will accept the new
+    /// timestamp only after `delay`.
     pub fn delay_reissue(&mut self, delay: Duration) {
         self.delay = Some(delay);
     }

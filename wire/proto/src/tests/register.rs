@@ -101,6 +101,7 @@ pub(super) fn samples() -> Vec<Body> {
         RegisterAction::AcceptFromReserve { state: STATE },
     ];
     let verdicts = vec![Verdict::Replied(replies()), Verdict::TooOld { after: Hlc(5) }, Verdict::TooNew];
+    let refusals = vec![Verdict::Withheld, Verdict::NoRoom, Verdict::Forgotten, Verdict::NoRoomForAnyAttempt];
     let gc_generation = GcGeneration(2);
     let answers = [
         RegisterReply::Preparing { ballot: BALLOT, known: ID, gc_generation },
@@ -116,17 +117,7 @@ pub(super) fn samples() -> Vec<Body> {
             bytes: 7,
         }]),
         RegisterReply::VotedWithoutRoom { promised: BALLOT, newer: Some(STATE) },
-        RegisterReply::Proposed {
-            state: STATE,
-            id: ID,
-            verdicts: vec![
-                Verdict::Withheld,
-                Verdict::NoRoom,
-                Verdict::Forgotten,
-                Verdict::NoRoomForAnyAttempt,
-            ],
-            gc_generation,
-        },
+        RegisterReply::Proposed { state: STATE, id: ID, verdicts: refusals, gc_generation },
     ];
     let mut bodies = vec![
         Body::Client(ClientRequest::Execute(execute(request()))),
