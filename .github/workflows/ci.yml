@@ -43,7 +43,8 @@ jobs:
       matrix:
         # All stages together exceed the time limit of one job.
         stages:
-          - simulator torture
+          - simulator
+          - torture
           - mutations storage fuzzers damage power
           # The kubelets of the stage `kubernetes` need cgroup v1, which these runners lack.
           - --except simulator torture mutations storage fuzzers damage power kubernetes
