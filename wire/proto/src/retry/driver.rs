@@ -35,6 +35,8 @@ pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 const PUT_REISSUES_MAX: u32 = 2;
 /// Most reissues of a linearizable write. A key's horizon can advance between two of them.
 const LINEARIZABLE_REISSUES_MAX: u32 = 4;
+/// Most refusals of its extension after which a request in doubt still keeps it.
+const EXTENSION_REFUSALS_MAX: u8 = 3;
 /// The payload for which a scan page's attempts allow time. A page reads many blocks, and may be throttled.
 const PAGE_ALLOWANCE_BYTES: usize = 4 << 20;
 /// The last pass of a page gets its timeout divided by this number, however late it starts. The program may
@@ -97,6 +99,7 @@ pub struct RetryDriver {
     keeping: Option<Box<ReplyKeeping>>,
     /// Whether the cluster's protocol version is too old for the extension of a request.
     is_extension_refused: bool,
+    extension_refusals: u8,
 }
 
 /// The attempts over one route.
@@ -149,6 +152,7 @@ impl RetryDriver {
             refused: 0,
             keeping: None,
             is_extension_refused: false,
+            extension_refusals: 0,
         }
     }
 
@@ -305,6 +309,11 @@ impl RetryDriver {
                 // A new timestamp shows that the cluster has been upgraded, and that this node is behind.
                 // Without its extension, such an attempt could pass a horizon that covers the first one.
                 if self.keeping.as_ref().is_some_and(|keeping| keeping.is_restamped()) {
+                    return self.record(Attempt::NotReady);
+                }
+                // A node that has just joined may be behind too, so a request in doubt first asks the others.
+                if self.error().maybe_applied && self.extension_refusals < EXTENSION_REFUSALS_MAX {
+                    self.extension_refusals += 1;
                     return self.record(Attempt::NotReady);
                 }
                 self.is_extension_refused = true;

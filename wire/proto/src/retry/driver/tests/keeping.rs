@@ -34,17 +34,21 @@ fn write_in_doubt_continues_until_its_reply_is_known_or_forgotten() {
         (vec![LOST, NO_ROOM], "try 0, retry 1, failed"),
         (vec![LOST, TOO_OLD], "try 0, retry 1, unknown"),
         (vec![UNSUPPORTED, DONE], "try 0, try 0, done"),
-        (vec![LOST, UNSUPPORTED, BAD_CLOCK], "try 0, retry 1, retry 1, unknown"),
+        (vec![LOST, UNSUPPORTED, DONE], "try 0, retry 1, retry 2, done"),
     ] {
         assert_eq!(steps_of(&mut keeping(), answers), expected);
     }
 }
 
 #[test]
-fn extension_is_given_up_only_under_the_first_timestamp() {
-    for (answers, is_extended) in
-        [(vec![UNSUPPORTED, DONE], false), (vec![LOST, BAD_CLOCK, UNSUPPORTED, DONE], true)]
-    {
+fn extension_is_given_up_only_if_the_cluster_seems_not_to_support_it() {
+    let refusals = vec![UNSUPPORTED; usize::from(EXTENSION_REFUSALS_MAX) + 1];
+    for (answers, is_extended) in [
+        (vec![UNSUPPORTED, DONE], false),
+        (vec![LOST, UNSUPPORTED, DONE], true),
+        ([&[LOST][..], &refusals, &[DONE]].concat(), false),
+        ([&[LOST, BAD_CLOCK][..], &refusals, &[DONE]].concat(), true),
+    ] {
         let mut driver = keeping();
         steps_of(&mut driver, answers);
         assert_eq!(attempt(&mut driver, 1, 5).extension.is_some(), is_extended);
