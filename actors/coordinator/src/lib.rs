@@ -51,6 +51,7 @@ mod route;
 mod scan;
 mod shedding;
 mod snapshot;
+mod space;
 mod table;
 mod tickets;
 mod timers;

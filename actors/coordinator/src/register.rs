@@ -18,7 +18,7 @@ mod preference;
 mod proposer;
 mod read;
 pub(crate) mod request;
-pub(crate) mod room;
+mod room;
 mod round;
 mod runner;
 mod target;
@@ -83,7 +83,7 @@ impl Registers {
         let Some(mut answer) = Answer::of(body) else { return };
         // Also for a vote that comes after its round.
         if from.node != cx.view.config.me && from.role == Role::Replica {
-            answer = cx.view.space.note(from.node, answer, cx.now.tick);
+            answer = room::take_report(&mut cx.view.space, from.node, answer, cx.now.tick);
         }
         // A refusal is no sign of life: the local transport may have made it.
         if from.node != cx.view.config.me && !matches!(answer, Answer::Refused(_)) {

@@ -1,4 +1,4 @@
-//! The nodes whose disk space is low, as their votes report it.
+//! Decides from the voters' reports whether a key's replicas have room for more data.
 //!
 //! Invariant (I-321): a proposer applies a request that adds data only while it knows of no shortage that
 //! would keep a quorum from accepting it. Every later proposal includes that data, so its refusal would stop
@@ -6,63 +6,27 @@
 
 use super::answer::Answer;
 use super::target::Target;
+use crate::space::SpaceReports;
 use crate::view::View;
-use alloc::collections::BTreeMap;
 use anser_model::NodeId;
 use anser_proto::register::RegisterReply;
 use anser_proto::{Refusal, Tick};
 
 /// A report refuses requests without a round for this long. The next round then renews or ends it.
 const FRESH_MS: u64 = 1_000;
-/// A node without room leaves its keys to another for this long after that has voted with room. It then
-/// proposes again, since it would otherwise never learn that the other has become unable to.
-const SUCCESSOR_MS: u64 = 5_000;
 
-/// Each map has at most one entry per ring member.
-#[derive(Debug, Default)]
-pub(crate) struct SpaceReports {
-    /// Whether this node's own space is low.
-    pub is_local_low: bool,
-    /// When each other node last reported low space, unless it has voted with room since.
-    low: BTreeMap<NodeId, Tick>,
-    /// When each other node last voted with room, while this node had none.
-    with_room: BTreeMap<NodeId, Tick>,
-}
-
-impl SpaceReports {
-    /// Records the report in another node's answer, and returns the answer without it.
-    pub(super) fn note(&mut self, node: NodeId, answer: Answer, now: Tick) -> Answer {
-        match answer {
-            Answer::Register(RegisterReply::VotedWithoutRoom { promised, newer }) => {
-                self.note_low(node, now);
-                return Answer::Register(RegisterReply::Voted { promised, newer });
-            }
-            Answer::Refused(Refusal::DiskFull) => self.note_low(node, now),
-            Answer::Register(RegisterReply::Voted { .. }) => {
-                self.low.remove(&node);
-                if self.is_local_low {
-                    self.with_room.insert(node, now);
-                }
-            }
-            _ => {}
+/// Records the report in another node's answer, and returns the answer without it.
+pub(super) fn take_report(space: &mut SpaceReports, node: NodeId, answer: Answer, now: Tick) -> Answer {
+    match answer {
+        Answer::Register(RegisterReply::VotedWithoutRoom { promised, newer }) => {
+            space.note_low(node, now);
+            return Answer::Register(RegisterReply::Voted { promised, newer });
         }
-        answer
+        Answer::Refused(Refusal::DiskFull) => space.note_low(node, now),
+        Answer::Register(RegisterReply::Voted { .. }) => space.note_room(node, now),
+        _ => {}
     }
-
-    fn note_low(&mut self, node: NodeId, now: Tick) {
-        self.low.insert(node, now);
-        self.with_room.remove(&node);
-    }
-
-    /// Whether this node lacks room, and `node` has just shown that it can propose instead.
-    pub(super) fn prefers(&self, node: &NodeId, now: Tick) -> bool {
-        self.is_local_low && self.with_room.get(node).is_some_and(|at| now < at.plus_ms(SUCCESSOR_MS))
-    }
-
-    pub fn retain(&mut self, is_member: impl Fn(&NodeId) -> bool) {
-        self.low.retain(|node, _| is_member(node));
-        self.with_room.retain(|node, _| is_member(node));
-    }
+    answer
 }
 
 impl Target {

@@ -3,7 +3,7 @@
 //! Invariant: a request that may have left a kept reply queues its confirmation, also if its future is
 //! dropped. The key's next such request carries it, or else the thread's task sends it.
 
-use super::request::StoreDelivery;
+use super::delivery::StoreDelivery;
 use super::{Keyspace, Store};
 use crate::auth::Caller;
 use anser_model::state::register::{ASKING_MS_MAX, Request};

@@ -1,145 +1,33 @@
-//! Runs one request at the local coordinator: admission, authorization, and the steps of its [`RetryDriver`].
+//! Runs one request at the local coordinator: admission, authorization, and the steps of its retry driver.
 //!
 //! Invariant: every attempt is authorized by the rules of client sessions. A write that may have been applied
 //! is sent again only if it is a put or is linearizable, since its request ID then prevents a second effect.
 //!
 //! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas. A
-//! linearizable write that is then in doubt gets that time again, within its [`Persistence`].
+//! linearizable write that is then in doubt gets that time again, within its
+//! [`Persistence`](super::Persistence).
 
 use super::confirmations::ConfirmingDriver;
+use super::delivery::StoreDelivery;
 use super::large_reads::KeyReads;
-use super::{Keyspace, Persistence, Store, StoreError};
-use crate::auth::Caller;
+use super::{Store, StoreError};
 use crate::cause::Cause;
-use anser_model::operation::Command;
 use anser_model::ring::Permission;
-use anser_model::{Hlc, Key, RequestId};
+use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::{Attempt, OpError, RetryDriver, RetryKind, RetryRoute, RetryStep};
+use anser_proto::retry::{Attempt, RetryRoute, RetryStep};
 use anser_proto::{Body, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-/// The additional time for each MiB of a request.
-const DEADLINE_MS_PER_MIB: u64 = 250;
 /// A kept reply gets this multiple of the usual timeout after an attempt has run out of time. The reply may
 /// be large, and a round may need longer than the size of the request suggests.
 const SLOW_REPLY_TIMEOUTS: u32 = 4;
 const FORGOTTEN: &str = "the key no longer remembers requests of its age";
 /// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
 const BYTES_PER_PERMIT: usize = 8 << 10;
-
-/// The properties of a request that its attempts depend on.
-pub(super) struct StoreDelivery<'a> {
-    pub caller: &'a Caller,
-    pub keyspace: &'a Keyspace,
-    pub is_write: bool,
-    pub bytes: usize,
-    /// The end of the wait for admission; `None` for a part of a transaction that has been admitted.
-    pub start_by: Option<Instant>,
-    /// Whether the request is a plain put or delete, instead of commands.
-    pub is_put: bool,
-    /// Whether other nodes may send the write under the same request ID.
-    pub has_shared_id: bool,
-    /// `None` for the default.
-    pub timeout: Option<Duration>,
-    /// `None` if a write in doubt ends at its timeout.
-    pub persistence: Option<Persistence<'a>>,
-    /// The key whose register keeps the reply until it is confirmed, if any does.
-    pub kept_by: Option<&'a Key>,
-    /// Whether the request is a step of a transaction that only moves data between keys.
-    pub is_move: bool,
-}
-
-impl<'a> StoreDelivery<'a> {
-    /// The properties of a request of commands.
-    pub(super) fn of(
-        caller: &'a Caller,
-        keyspace: &'a Keyspace,
-        key: &Key,
-        commands: &[Command],
-        start_by: Instant,
-        persistence: Persistence<'a>,
-    ) -> StoreDelivery<'a> {
-        let is_write = !commands.iter().all(Command::is_read);
-        let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
-        let read = StoreDelivery::read(caller, keyspace, Some(start_by));
-        StoreDelivery { is_write, bytes, persistence: Some(persistence), ..read }
-    }
-
-    /// The properties of a small read.
-    pub(super) fn read(
-        caller: &'a Caller,
-        keyspace: &'a Keyspace,
-        start_by: Option<Instant>,
-    ) -> StoreDelivery<'a> {
-        StoreDelivery {
-            caller,
-            keyspace,
-            is_write: false,
-            bytes: 0,
-            start_by,
-            is_put: false,
-            has_shared_id: false,
-            timeout: None,
-            persistence: None,
-            kept_by: None,
-            is_move: false,
-        }
-    }
-
-    pub(super) fn kind(&self) -> RetryKind {
-        match (self.keyspace.is_linearizable, self.is_write) {
-            (true, _) => RetryKind::Linearizable,
-            (false, true) if self.is_put => RetryKind::Put,
-            (false, true) => RetryKind::Update,
-            (false, false) => RetryKind::Read,
-        }
-    }
-
-    /// The request's own timeout in whole milliseconds, or else `default` plus its transfer time.
-    fn timeout_or(&self, default: Duration) -> Duration {
-        match self.timeout {
-            Some(timeout) => Duration::from_millis(timeout.as_millis() as u64),
-            None => default + transfer_time(self.bytes),
-        }
-    }
-
-    /// The time from now on in which the request is repeated if it is in doubt.
-    fn persistence_time(&self) -> Duration {
-        match self.persistence {
-            Some(Persistence { until, .. }) if self.is_write && self.keyspace.is_linearizable => {
-                (until + transfer_time(self.bytes)).saturating_duration_since(Instant::now())
-            }
-            _ => Duration::ZERO,
-        }
-    }
-
-    fn error(&self, error: OpError) -> StoreError {
-        StoreError::of(error, self.is_write, &self.keyspace.name)
-    }
-
-    /// The error of an attempt that was not sent. An earlier attempt of a `retry` may have been applied.
-    fn refusal(&self, error: StoreError, retry: bool) -> StoreError {
-        if retry && self.is_write { StoreError::Unknown(error.to_string()) } else { error }
-    }
-
-    /// Whether a client waits for a reply that its register keeps.
-    fn is_awaited(&self, driver: &RetryDriver) -> bool {
-        driver.awaits_kept_reply() && self.persistence.is_some_and(Persistence::is_awaited)
-    }
-
-    fn is_abandoned(&self, driver: &RetryDriver) -> bool {
-        self.persistence.is_some_and(Persistence::is_abandoned) && !self.is_awaited(driver)
-    }
-}
-
-/// The additional time that `bytes` of data may take.
-pub(crate) fn transfer_time(bytes: usize) -> Duration {
-    Duration::from_millis(DEADLINE_MS_PER_MIB * (bytes >> 20) as u64)
-}
 
 impl Store {
     /// Runs a request. `request` builds an attempt from the request ID, the timestamp and the `retry` flag.

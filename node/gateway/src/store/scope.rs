@@ -3,8 +3,8 @@
 mod idempotency;
 mod ordered_write;
 
+use super::delivery::StoreDelivery;
 use super::large_reads::{self, KeyReads};
-use super::request::StoreDelivery;
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;

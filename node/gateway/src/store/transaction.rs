@@ -3,7 +3,7 @@
 //! Invariant: a transaction is admitted once, as a whole. Its requests could otherwise wait for admission
 //! behind those that wait for its keys.
 
-use super::request::{StoreDelivery, transfer_time};
+use super::delivery::{StoreDelivery, transfer_time};
 use super::{Executed, Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
 use crate::cause::Cause;

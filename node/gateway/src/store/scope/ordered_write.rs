@@ -3,7 +3,7 @@
 //! An HTTP request is dropped when its client leaves. That ends its retries, but not its attempt in flight.
 
 use super::Scope;
-use crate::store::request::StoreDelivery;
+use crate::store::delivery::StoreDelivery;
 use crate::store::{StoreError, WriteSet, WriteTarget};
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::client::{ClientRequest, Outcome};

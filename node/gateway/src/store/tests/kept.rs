@@ -10,9 +10,11 @@ use tokio::time::{sleep, timeout};
 const TAKE: Command = Command::String(StringCommand::GetAndDelete);
 const HOUR: Duration = Duration::from_secs(3600);
 
+type Answer = Cell<fn() -> Option<Body>>;
+
 /// Runs a test in a linearizable keyspace, whose coordinator answers as the cell says.
-fn run(test: impl AsyncFnOnce(&Store, &Caller, &FakeNode, &Cell<fn() -> Option<Body>>)) {
-    let answer: Rc<Cell<fn() -> Option<Body>>> = Rc::new(Cell::new(done));
+fn run(test: impl AsyncFnOnce(&Store, &Caller, &FakeNode, &Answer)) {
+    let answer: Rc<Answer> = Rc::new(Cell::new(done));
     let script = Rc::clone(&answer);
     fake::run(
         move |_| script.get()(),

@@ -1,0 +1,44 @@
+//! The nodes whose disk space is low, as their votes report it.
+
+use alloc::collections::BTreeMap;
+use anser_model::NodeId;
+use anser_proto::Tick;
+
+/// A node without room leaves its keys to another for this long after that has voted with room. It then
+/// proposes again, since it would otherwise never learn that the other has become unable to.
+const SUCCESSOR_MS: u64 = 5_000;
+
+/// Each map has at most one entry per ring member.
+#[derive(Debug, Default)]
+pub(crate) struct SpaceReports {
+    /// Whether this node's own space is low.
+    pub is_local_low: bool,
+    /// When each other node last reported low space, unless it has voted with room since.
+    pub low: BTreeMap<NodeId, Tick>,
+    /// When each other node last voted with room, while this node had none.
+    with_room: BTreeMap<NodeId, Tick>,
+}
+
+impl SpaceReports {
+    pub fn note_low(&mut self, node: NodeId, now: Tick) {
+        self.low.insert(node, now);
+        self.with_room.remove(&node);
+    }
+
+    pub fn note_room(&mut self, node: NodeId, now: Tick) {
+        self.low.remove(&node);
+        if self.is_local_low {
+            self.with_room.insert(node, now);
+        }
+    }
+
+    /// Whether this node lacks room, and `node` has just shown that it can propose instead.
+    pub fn prefers(&self, node: &NodeId, now: Tick) -> bool {
+        self.is_local_low && self.with_room.get(node).is_some_and(|at| now < at.plus_ms(SUCCESSOR_MS))
+    }
+
+    pub fn retain(&mut self, is_member: impl Fn(&NodeId) -> bool) {
+        self.low.retain(|node, _| is_member(node));
+        self.with_room.retain(|node, _| is_member(node));
+    }
+}
