@@ -287,13 +287,16 @@ fn every_message_is_accepted_from_its_senders_and_no_others() {
     let repair_all = [true, false].map(|begin| Body::Client(ClientRequest::Repair { begin, keyspace: None }));
     for body in bodies().into_iter().chain(repair_all) {
         let (handler, senders) = rule(&body);
+        // Only a node's own gateway may mark a request as a move.
+        let is_move =
+            matches!(&body, Body::Client(ClientRequest::Execute(execute)) if execute.request.is_move());
         for (identity, sender) in identities() {
             for (to, ring_version) in
                 Role::ALL.into_iter().flat_map(|to| [(to, RingVersion(1)), (to, RingVersion(u64::MAX))])
             {
                 let envelope = Envelope { ring_version, ..message(sender, body.clone(), to) };
                 let decision = authorize(sender, &envelope, Some(&record));
-                if !senders.contains(&identity) || to == Role::Session {
+                if !senders.contains(&identity) || to == Role::Session || is_move {
                     assert!(decision.is_err(), "{identity:?} may send {} to {to:?}", name(&body));
                 } else if to == handler {
                     assert_eq!(decision, Ok(()), "{identity:?} sends {}", name(&body));
