@@ -85,7 +85,7 @@ fn sdk_workers_get_their_large_jobs_within_their_timeout() {
     let (gateways, jobs) = start();
     let taken = Mutex::new(Vec::new());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    let keys = runtime.block_on(gateways.cluster.client()).keyspace("db2").unwrap();
+    let keys = runtime.block_on(gateways.cluster.client()).keyspace("db2");
     let work = async |queue: usize| {
         let list = keys.list(format!("queue{queue}"));
         loop {
