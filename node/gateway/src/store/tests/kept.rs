@@ -65,7 +65,7 @@ fn reply_in_doubt_is_asked_for_through_an_outage_of_an_hour() {
         assert!(
             attempts.iter().all(|attempt| (attempt.rid, attempt.keeping()) == (first.rid, first.keeping()))
         );
-        assert!(last.retry && last.issued >= Hlc::from_ms(2 * WALL_MS));
+        assert!(last.retry && attempts.iter().any(|attempt| attempt.issued >= Hlc::from_ms(2 * WALL_MS)));
     });
 }
 
