@@ -65,10 +65,13 @@ fn node_without_a_quorum_closes_only_their_connections(gateways: &Gateways) {
     direct.expect("GET k", "nil");
     let mut direct_subscriber = gateways.connect(0, LINEARIZABLE);
     direct_subscriber.run("SUBSCRIBE news");
-
-    let _paused = [nodes[1].pause(), nodes[2].pause()];
     // A worker may exit on an error, but reconnects after a closed connection.
     worker.send(&["BRPOP jobs 0"]);
+    wait_for("the worker is blocked", SOON, || direct.run("INFO").to_string().contains("blocked_clients:1"));
+    let mut taker = referred(gateways, "RPUSH mails welcome");
+
+    let paused = [nodes[1].pause(), nodes[2].pause()];
+    taker.send(&["BRPOP mails 0"]);
     assert_eq!([checked.try_reply(), subscriber.try_reply(), worker.try_reply()], [None, None, None]);
     assert_eq!(nodes[0].metric("anser_redis_connections_closed_total", &[("reason", "unavailable")]), 0.0);
     assert_eq!([status("/ready"), status("/ready?quorum")], [200, 503]);
@@ -88,6 +91,11 @@ fn node_without_a_quorum_closes_only_their_connections(gateways: &Gateways) {
     assert!(matches!(direct.run("GET k"), Reply::Error(_)));
     direct.expect("PING", "PONG");
     direct_subscriber.expect("PING", r#"["pong", ""]"#);
+
+    // Its pop was in doubt, so an earlier end of its connection would have lost the element.
+    drop(paused);
+    assert_eq!(taker.reply(), r#"["mails", "welcome"]"#);
+    assert_eq!(taker.try_reply(), None);
 }
 
 fn each_gateway_names_itself(gateways: &Gateways) {
