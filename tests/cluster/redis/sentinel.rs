@@ -72,6 +72,7 @@ fn node_without_a_quorum_closes_only_their_connections(gateways: &Gateways) {
 
     let paused = [nodes[1].pause(), nodes[2].pause()];
     taker.send(&["BRPOP mails 0"]);
+    assert_eq!(worker.reply(), "nil");
     assert_eq!([checked.try_reply(), subscriber.try_reply(), worker.try_reply()], [None, None, None]);
     assert_eq!(nodes[0].metric("anser_redis_connections_closed_total", &[("reason", "unavailable")]), 0.0);
     assert_eq!([status("/ready"), status("/ready?quorum")], [200, 503]);
