@@ -1,10 +1,9 @@
 //! The current build reads and changes the registers of a saved data directory that keep unconfirmed replies.
 //! `save_kept.sh` created the fixture.
 
-use crate::data::start_saved;
-use anser_testkit::{Setup, binary, run};
+use crate::data::{check_directories, start_saved};
+use anser_testkit::Setup;
 use redis::Commands;
-use std::process::Command;
 
 #[test]
 fn saved_registers_with_kept_replies_are_read_and_changed() {
@@ -17,8 +16,6 @@ fn saved_registers_with_kept_replies_are_read_and_changed() {
         assert_eq!(connection.exists("token"), Ok(false));
         assert_eq!(connection.set_nx("token", "new"), Ok(true));
         cluster.stop();
-        let mut check = Command::new(binary());
-        check.args(["store", "check"]).arg(cluster.nodes[0].directory.join("data"));
-        run(check, b"").exits(0);
+        check_directories(&cluster);
     }
 }
