@@ -92,11 +92,12 @@ impl SledTrees {
     /// Reads a value without retrying I/O errors.
     fn get_once(&self, name: TreeName, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let _call = self.probes.begin_delayed();
-        let Some(tree) = self.database().existing(TreePiece::of(name, key)) else { return Ok(None) };
+        let database = self.database();
+        let Some(tree) = database.existing(TreePiece::of(name, key)) else { return Ok(None) };
         let read_error = |error| read_error(name, error);
-        let value = tree.get(key).map_err(read_error)?;
+        let value = database.read(|| tree.get(key)).map_err(read_error)?;
         if let Some(value) = &value {
-            access_again(&tree, key, value).map_err(read_error)?;
+            database.read(|| access_again(&tree, key, value)).map_err(read_error)?;
         }
         // Shares sled's buffer instead of copying it.
         Ok(value.map(Bytes::from_owner))
@@ -132,12 +133,14 @@ impl TreeStore for SledTrees {
 
     fn walk(&self, name: TreeName, visit: &mut Visit<'_>) -> Result<(), StoreError> {
         self.probes.delay();
-        let Some(tree) = self.database().existing(TreePiece::of(name, &[])) else { return Ok(()) };
+        let database = self.database();
+        let Some(tree) = database.existing(TreePiece::of(name, &[])) else { return Ok(()) };
         let mut last = None;
         retry_transient(|| {
             let after = last.clone().map_or(Bound::Unbounded, Bound::Excluded);
+            let mut entries = tree.range::<sled::IVec, _>((after, Bound::Unbounded));
             // Stop at the first error: sled's iterators can yield errors endlessly.
-            for entry in tree.range::<sled::IVec, _>((after, Bound::Unbounded)) {
+            while let Some(entry) = database.read(|| entries.next()) {
                 let (key, value) = entry.map_err(|error| read_error(name, error))?;
                 if visit(&key, &value).is_break() {
                     break;
@@ -175,6 +178,7 @@ mod tests {
     use anser_machine::TableId;
     use rustix::fs::{FlockOperation, flock};
     use std::fs::File;
+    use std::ops::ControlFlow;
     use std::time::Duration;
 
     fn open(store: &Path) -> SledTrees {
@@ -270,6 +274,24 @@ mod tests {
         syncs.try_iter().for_each(drop);
         fill_segment(2);
         assert!(syncs.try_iter().count() > 0);
+    }
+
+    #[test]
+    fn reads_wait_for_a_sync() {
+        let directory = tempfile::tempdir().unwrap();
+        let trees = open(directory.path());
+        trees.put(TreeName::Slots, b"key", b"value").unwrap();
+        let database = trees.database();
+        let as_in_a_sync = database.freeze();
+        std::thread::scope(|scope| {
+            let get = scope.spawn(|| trees.get(TreeName::Slots, b"key"));
+            let walk = scope.spawn(|| trees.walk(TreeName::Slots, &mut |_, _| ControlFlow::Continue(())));
+            std::thread::sleep(Duration::from_millis(100));
+            assert!(!get.is_finished() && !walk.is_finished());
+            drop(as_in_a_sync);
+            assert_eq!(get.join().unwrap().unwrap().unwrap(), b"value".as_slice());
+            walk.join().unwrap().unwrap();
+        });
     }
 
     #[test]

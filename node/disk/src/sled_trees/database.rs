@@ -68,9 +68,9 @@ pub(crate) struct SledDatabase {
     /// Handles of the trees dropped since the last sync. Dropping a tree's last handle blocks on a full
     /// flush, which is free right after a sync.
     dropped: Mutex<Vec<sled::Tree>>,
-    /// Shared by writers, exclusive for a sync; see [`SledDatabase::sync_if_due`]. It also serializes syncs:
-    /// the OS reports a failed write to only one `fdatasync` caller per descriptor, so a concurrent caller
-    /// would see a false success.
+    /// Shared by writers and readers, exclusive for a sync; see [`SledDatabase::sync_if_due`]. It also
+    /// serializes syncs: the OS reports a failed write to only one `fdatasync` caller per descriptor, so a
+    /// concurrent caller would see a false success.
     writing: RwLock<()>,
     /// The end of sled's log at the last sync.
     synced: AtomicI64,
@@ -270,6 +270,12 @@ impl SledDatabase {
         self.write(|| write_despite_corruption(|| tree.remove(key)).map(drop))
     }
 
+    /// Runs `read` while no sync is in progress, since sled may write during a read to complete a leaf split.
+    pub fn read<T>(&self, read: impl FnOnce() -> T) -> T {
+        let _shared = self.writing.read().unwrap_or_else(PoisonError::into_inner);
+        read()
+    }
+
     /// Runs `write` while no sync is in progress.
     fn write<T>(&self, write: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.sync_if_due()?;
@@ -338,7 +344,7 @@ impl SledDatabase {
         synced
     }
 
-    /// Blocks writes and syncs while the guard is held.
+    /// Blocks reads, writes and syncs while the guard is held.
     #[cfg(test)]
     pub fn freeze(&self) -> impl Sized {
         self.writing.write().unwrap_or_else(PoisonError::into_inner)

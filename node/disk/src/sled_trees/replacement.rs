@@ -152,11 +152,11 @@ impl DatabaseCopy {
         let read_error = |error| read_error(piece, error);
         let mut entries = tree.iter();
         loop {
-            let batch: sled::Result<Vec<_>> = entries.by_ref().take(BATCH_ENTRIES).collect();
+            let batch: sled::Result<Vec<_>> = source.read(|| entries.by_ref().take(BATCH_ENTRIES).collect());
             let batch = batch.map_err(read_error)?;
             // Keys are preallocated, as in the original, so that leaves split while they are small.
             for (key, value) in &batch {
-                access_again(&tree, key, value).map_err(read_error)?;
+                source.read(|| access_again(&tree, key, value)).map_err(read_error)?;
                 self.database.put(piece, key, &[])?;
             }
             for (key, value) in batch.iter().filter(|(_, value)| !value.is_empty()) {
