@@ -35,6 +35,8 @@ pub struct DiskConfig {
     pub open_volumes_max: usize,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
+    /// Whether each commit also syncs the witness, which then knows every acknowledged record.
+    pub syncs_witness: bool,
     /// Size at which a log segment is sealed.
     pub log_segment_bytes: u64,
     /// Log size above which the live records of the oldest segment are appended again, so that it can be
@@ -62,6 +64,7 @@ impl DiskConfig {
             volume_bytes_max: 16 << 20,
             open_volumes_max: 256,
             commit_log: CommitLog::default(),
+            syncs_witness: false,
             log_segment_bytes: log::SEGMENT_BYTES_MAX,
             log_bytes_max: 512 << 20,
             compaction_free_bytes_min: 64 << 20,

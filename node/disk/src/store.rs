@@ -139,7 +139,8 @@ impl Store {
     pub fn update_witness(&self, change: impl FnOnce(&mut SyncedPositions)) -> Result<(), StoreError> {
         let mut witness = lock(&self.witness);
         self.port.probes.delay();
-        witness.record(change)
+        witness.record(change)?;
+        if self.config.syncs_witness { witness.sync() } else { Ok(()) }
     }
 
     /// Handles a failed write. If the disk is read-only or full, durable data is intact and reads continue.

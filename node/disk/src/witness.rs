@@ -2,9 +2,9 @@
 //! log and manifest.
 //!
 //! sled silently opens a corrupt file at an earlier state, which could undo acknowledged writes. The witness
-//! is written after each sync, so it is never ahead of the store. It is not synced each time, so it may lag.
-//! A store that is behind its witness has lost acknowledged data. Single trees can roll back too, and a
-//! rolled-back slot looks intact, so the witness also counts the writes of each slot.
+//! is written after each sync, so it is never ahead of the store. By default it is not synced each time, so
+//! it may lag. A store that is behind its witness has lost acknowledged data. Single trees can roll back too,
+//! and a rolled-back slot looks intact, so the witness also counts the writes of each slot.
 
 pub(super) use anser_storage::store::witness::{SyncedPositions, decode};
 
@@ -94,6 +94,6 @@ impl Witness {
     }
 
     pub fn sync(&self) -> Result<(), StoreError> {
-        self.file.sync_all().map_err(failed)
+        self.file.sync_data().map_err(failed)
     }
 }

@@ -20,7 +20,7 @@ fn written(lsn: u64) -> Bytes {
     record::encode(&key(lsn as u32), &whole_state(lsn, noise(lsn, 1000)), Superseded::NOTHING).bytes
 }
 
-fn write(node: &Node, lsns: RangeInclusive<u64>) {
+pub(super) fn write(node: &Node, lsns: RangeInclusive<u64>) {
     for lsn in lsns {
         node.append(0, lsn, written(lsn));
         node.answers.durable(0, lsn);
@@ -66,7 +66,7 @@ fn files_below(dir: &Path, parts: &[&str]) -> Vec<PathBuf> {
 }
 
 /// Changes every copy of a record, by XOR with one of its bytes.
-fn damage_record(dir: &Path, lsn: u64, mask: u8) {
+pub(super) fn damage_record(dir: &Path, lsn: u64, mask: u8) {
     let record = written(lsn);
     let mut copies = 0;
     for file in files_below(dir, &["log", "segments"]) {

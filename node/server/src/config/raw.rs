@@ -61,7 +61,7 @@ section!(Limits {
     wan_bandwidth: ByteSize,
     rebalance_bandwidth: ByteSize
 });
-section!(Storage { commit_log: CommitLog });
+section!(Storage { commit_log: CommitLog, sync_witness: bool });
 section!(Redis {
     keyspaces: Vec<KeyspaceName>,
     conditional: Conditional,

@@ -96,6 +96,13 @@ fn http_hosts_are_a_list_of_names() {
 }
 
 #[test]
+fn witness_is_synced_only_if_configured() {
+    assert!(!parse(GOOD, &[]).unwrap().syncs_witness);
+    assert!(parse(&format!("{GOOD}[storage]\nsync_witness = true\n"), &[]).unwrap().syncs_witness);
+    assert!(parse(GOOD, &[("ANSER_STORAGE_SYNC_WITNESS", "true")]).unwrap().syncs_witness);
+}
+
+#[test]
 fn commit_log_is_sled_unless_configured() {
     let files = format!("{GOOD}[storage]\ncommit_log = \"files\"\n");
     let overridden = |text, value| parse(text, &[("ANSER_STORAGE_COMMIT_LOG", value)]).unwrap().commit_log;
