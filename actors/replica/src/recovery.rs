@@ -27,7 +27,7 @@ use anser_storage::{DamageExtent, StoreKey};
 use bytes::Bytes;
 use discarded::DiscardedTables;
 use holes::LostPart;
-pub(crate) use holes::{on_corruption, on_key_hashes, on_repaired, on_tables_removed};
+pub(crate) use holes::{on_compacted, on_corruption, on_key_hashes, on_repaired};
 use lost_records::LostRecords;
 use suspects::Suspects;
 

@@ -183,8 +183,7 @@ impl Replica {
             Feedback::Durable { through } => shard.on_durable(now, through, out),
             Feedback::Flushed { tables, through } => recovery.on_flushed(shard, tables, through, out),
             Feedback::TablesReplaced { removed, added } => {
-                shard.on_compacted(&removed, added, out);
-                recovery::on_tables_removed(shard, &removed, out);
+                recovery::on_compacted(shard, &removed, added, out)
             }
             Feedback::GroupRepaired { repair, tables } => recovery::on_repaired(shard, &repair, tables, out),
             Feedback::ReadOnly => {

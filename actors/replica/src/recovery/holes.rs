@@ -116,11 +116,27 @@ pub(super) fn apply_damage(shard: &mut Shard, out: &mut Outbox) {
     shard.notify(ShardNotice::StatusChanged);
 }
 
-/// A compaction has replaced some SSTables. If one was damaged, the compaction had read its bad blocks before
-/// they failed, or without error. The output is verified, but its holes must still be filled and closed.
-pub(crate) fn on_tables_removed(shard: &mut Shard, removed: &[TableId], out: &mut Outbox) {
-    if shard.has_tables() && shard.status.holes.forget_tables(|table| removed.contains(&table)) {
-        apply_damage(shard, out);
+/// A compaction has replaced some SSTables. It may have begun before a hole opened:
+///
+/// - If an input was damaged, the compaction had read its bad blocks before they failed, or without error.
+///   The output is verified, but its holes must still be filled and closed.
+/// - If an input was beneath a hole, the output may be as new as the damaged SSTable, which has none of its
+///   partitions. The hole then ceases to hide those entries.
+///
+/// Both change the results of lookups, which the memtables describe.
+pub(crate) fn on_compacted(
+    shard: &mut Shard,
+    removed: &[TableId],
+    added: Vec<StoredTable>,
+    out: &mut Outbox,
+) {
+    let was_beneath_damage = removed.iter().any(|table| shard.engine.is_beneath_damage(*table));
+    shard.on_compacted(removed, added, out);
+    if shard.has_tables() {
+        let was_damaged = shard.status.holes.forget_tables(|table| removed.contains(&table));
+        if was_damaged || was_beneath_damage {
+            apply_damage(shard, out);
+        }
     }
 }
 
@@ -135,8 +151,8 @@ pub(crate) fn on_repaired(shard: &mut Shard, repair: &Repair, tables: Vec<Stored
     if shard.status.holes.ticket == Some(repair.ticket) {
         shard.status.holes.close(repair.sstable);
         shard.status.save_if_due(out);
-    } else {
-        on_tables_removed(shard, &[repair.sstable], out);
+    } else if shard.status.holes.forget_tables(|table| table == repair.sstable) {
+        apply_damage(shard, out);
     }
     shard.reports.storage(&shard.engine, out);
     shard.notify(ShardNotice::TreesRebuilt);

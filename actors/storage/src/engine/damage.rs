@@ -105,6 +105,12 @@ impl Engine {
         tables.any(|open| open.table.id() == table.id && open.hidden.has(tree))
     }
 
+    /// Whether an SSTable is older than a damaged one of its group, whose holes may hide its entries.
+    pub fn is_beneath_damage(&self, sstable: TableId) -> bool {
+        let Some(open) = self.tables.get(sstable) else { return false };
+        self.damaged.iter().any(|damaged| damaged.group == open.group() && open.age() < damaged.age)
+    }
+
     /// Whether a frozen memtable awaits its flush.
     pub fn is_flushing(&self) -> bool {
         !self.flushing.is_empty()

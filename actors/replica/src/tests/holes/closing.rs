@@ -139,6 +139,37 @@ fn a_hole_outlives_a_compaction_that_had_read_its_block() {
 }
 
 #[test]
+fn a_compaction_that_lifts_entries_from_beneath_a_hole_leaves_no_error_in_the_trees() {
+    let mut node = Node::filled(ring(), SMALL_BYTES);
+    let other = (0..KEYS).map(name).find(|name| node.partition(name) != node.partition("k0")).unwrap();
+    node.overwrite("k0", 500);
+    node.overwrite(&other, 501);
+    node.flush();
+    for sstable in node.sstables() {
+        let split = node.compact(&CompactionInputs::Split(sstable));
+        node.bench.own(split);
+    }
+    let tables = node.bench.replica.shard.engine.tables();
+    let (merged, others): (Vec<_>, Vec<_>) =
+        tables.iter().partition(|table| table.partitions.contains(&node.partition("k0")));
+    let ages = merged.iter().map(|table| table.age);
+    let replaced = node.compact(&CompactionInputs::Partitions {
+        tables: merged.iter().map(|table| table.id).collect(),
+        ages: ages.clone().min().unwrap()..=ages.max().unwrap(),
+        others: others.len(),
+    });
+
+    let damage = Damage { sstable: node.block_of(&other).sstable, part: anser_machine::DamagedPart::Index };
+    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
+    // This write finds its key hidden, and so describes no entry that it supersedes.
+    let neighbour = (1..KEYS).map(name).find(|name| node.partition(name) == node.partition("k0")).unwrap();
+    node.overwrite(&neighbour, 502);
+    node.bench.own(replaced);
+    node.heal();
+    node.assert_healed();
+}
+
+#[test]
 fn a_crash_after_the_repair_repeats_the_correction() {
     let mut node = with_lost_purge_marker();
     node.fetch();
