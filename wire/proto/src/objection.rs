@@ -53,8 +53,8 @@ pub enum Objection {
     ExtensionUnsupported,
     /// A read needs a replica that has a hole over the key, and too few sources are left to fill that hole.
     ///
-    /// It travels as [`Refusal::Lost`](crate::Refusal::Lost), which every release decodes. A client that does
-    /// not know this meaning retries, as at a node that is not ready.
+    /// It travels as [`Refusal::Lost`](crate::Refusal::Lost), which releases since 0.3.0 decode. A client
+    /// that does not know this meaning retries, as at a node that is not ready.
     #[error(
         "the key is damaged on disk, and too few of its intact replicas are up; `anser cluster status` shows \
          what its repair waits for"

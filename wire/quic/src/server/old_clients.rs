@@ -10,7 +10,7 @@ use anser_model::operation::{self, Reply};
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::frame::{FRAME_BYTES_MAX, MERGED_FRAME_BYTES_MAX};
 use anser_proto::scan::KeyContent;
-use anser_proto::{Body, Capability, Version};
+use anser_proto::{Body, Capability, Refusal, Version};
 
 /// The rejection of a revoked certificate. Clients before 0.3.0 would report [`Rejection::Revoked`] as
 /// "unreachable" instead of "not allowed".
@@ -25,6 +25,11 @@ pub(crate) fn reply_bytes_max(client: Version) -> usize {
 
 /// Rewrites a reply that the client could not decode.
 pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
+    if let Body::Refused(refusal @ Refusal::Lost) = reply
+        && client < Version::THREE
+    {
+        *refusal = Refusal::NotServing;
+    }
     let Body::ClientReply(ClientReply { outcome, .. }) = reply else { return };
     if let Outcome::Failed(Failure::RevisionMismatch(mismatch)) = outcome
         && !client.supports(Capability::RevisionMismatch)
@@ -88,6 +93,15 @@ mod tests {
         translate_reply(client, &mut body);
         let Body::ClientReply(reply) = body else { panic!("{body:?}") };
         reply.outcome
+    }
+
+    #[test]
+    fn old_clients_get_a_refusal_that_they_know_for_a_damaged_key() {
+        for (client, expected) in [(Version::TWO, Refusal::NotServing), (Version::THREE, Refusal::Lost)] {
+            let mut reply = Body::Refused(Refusal::Lost);
+            translate_reply(client, &mut reply);
+            assert_eq!(reply, Body::Refused(expected));
+        }
     }
 
     #[test]
