@@ -206,12 +206,11 @@ impl RetryPolicy {
                 self.advance();
             }
             Attempt::Unavailable { needed, alive } => {
-                self.unavailable += 1;
-                self.error.cause = Cause::Unavailable { needed, alive };
-                self.has_final_report = self.unavailable >= UNAVAILABLE_REPORTS.min(self.candidates);
-                if !self.has_final_report {
-                    self.advance();
-                }
+                self.count_unavailable(Cause::Unavailable { needed, alive })
+            }
+            // It also rests on the node's own view of which replicas are up.
+            Attempt::Denied(failure) if failure.is_damaged_key() => {
+                self.count_unavailable(Cause::Denied(failure))
             }
             Attempt::Unknown { acked, needed, why } => {
                 self.error.maybe_applied = true;
@@ -234,6 +233,18 @@ impl RetryPolicy {
     /// The error if the operation ended now.
     pub fn error(&self) -> &OpError {
         &self.error
+    }
+
+    /// Records a report of too few usable replicas. A damaged key stays the cause, since it says more.
+    fn count_unavailable(&mut self, cause: Cause) {
+        if !matches!(&self.error.cause, Cause::Denied(failure) if failure.is_damaged_key()) {
+            self.error.cause = cause;
+        }
+        self.unavailable += 1;
+        self.has_final_report = self.unavailable >= UNAVAILABLE_REPORTS.min(self.candidates);
+        if !self.has_final_report {
+            self.advance();
+        }
     }
 
     /// Ends the operation for lack of replicas, unless they may only be slow.

@@ -192,6 +192,20 @@ fn attempts_until_unavailable(candidates: usize, share: f64) -> Vec<(usize, u128
 }
 
 #[test]
+fn damaged_key_is_reported_only_once_a_second_node_has_failed() {
+    let damaged = Attempt::Denied(crate::objection::Objection::DamagedKey.into());
+    for second in [damaged.clone(), Attempt::Unavailable { needed: 2, alive: 1 }] {
+        let mut policy = RetryPolicy::new(3, 0);
+        assert!(matches!(policy.next(SECOND, 0.0), RetryStep::Try { candidate: 0, .. }));
+        policy.record(damaged.clone());
+        assert!(matches!(policy.next(SECOND, 0.0), RetryStep::Try { candidate: 1, .. }));
+        policy.record(second);
+        let cause = gives_up(policy.next(SECOND, 0.0)).cause;
+        assert!(matches!(cause, Cause::Denied(failure) if failure.is_damaged_key()));
+    }
+}
+
+#[test]
 fn slow_replicas_are_awaited_at_a_node_that_answers() {
     let expected = [(0, 150), (1, 150), (1, 300), (1, 572), (1, 354), (1, 219)];
     assert_eq!(attempts_until_unavailable(3, 0.95), expected);
