@@ -4,6 +4,9 @@
 //! keyspace as linearizable, it sends [`Subject::Update`], which is safe in both modes. If it wrongly takes
 //! the keyspace for linearizable, its resends are marked as retries, and the nodes refuse them. The transport
 //! never resends a request.
+//!
+//! Only [`Subject::Linearizable`] has its reply kept (I-320), so a pop tries that first while the mode is not
+//! known. An available keyspace refuses it without effect.
 
 use crate::error::{Error, PutError, Result, unexpected};
 use crate::operations::delivery::{Delivery, Subject};
@@ -12,7 +15,7 @@ use crate::options::{Options, TIMEOUT_MAX};
 use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::operation::{Command, Reply};
-use anser_model::state::register::Request;
+use anser_model::state::register::{Request, hands_over_data};
 use anser_model::{Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteRequest;
@@ -97,9 +100,24 @@ impl ClientCore {
     async fn deliver(&self, request: &Commands<'_>) -> Result<Outcome, OpError> {
         let Commands { keyspace, key, bytes, is_write, .. } = *request;
         let started = Instant::now();
-        let mut timeout = request.options.timeout.min(TIMEOUT_MAX);
+        let full_timeout = request.options.timeout.min(TIMEOUT_MAX);
+        let mut timeout = full_timeout;
         let attempt = |rid, issued, retry| request.request(rid, issued, retry);
+        let linearizable = Subject::Linearizable { keyspace, key, is_write };
         if !self.view().is_linearizable(keyspace) {
+            if hands_over_data(request.commands) && self.view().lacks_mode_of(keyspace) {
+                // Boxed, so that it does not enlarge the future of every request.
+                match Box::pin(self.execute(Delivery { subject: linearizable, bytes, timeout }, attempt))
+                    .await
+                {
+                    Err(OpError {
+                        maybe_applied: false,
+                        cause: Cause::Denied(Failure::NotLinearizable),
+                        ..
+                    }) => timeout = full_timeout.saturating_sub(started.elapsed()),
+                    done => return done,
+                }
+            }
             let subject = request.subject();
             match self.execute(Delivery { subject, bytes, timeout }, attempt).await {
                 // The keyspace is linearizable after all, and wants another timestamp.
@@ -107,11 +125,10 @@ impl ClientCore {
                     maybe_applied: false,
                     cause: Cause::Denied(Failure::BadClock { .. } | Failure::TooOld),
                     ..
-                }) => timeout = timeout.saturating_sub(started.elapsed()),
+                }) => timeout = full_timeout.saturating_sub(started.elapsed()),
                 done => return done,
             }
         }
-        let subject = Subject::Linearizable { keyspace, key, is_write };
-        self.execute(Delivery { subject, bytes, timeout }, attempt).await
+        self.execute(Delivery { subject: linearizable, bytes, timeout }, attempt).await
     }
 }

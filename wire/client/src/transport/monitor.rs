@@ -161,6 +161,7 @@ async fn learn_modes(shared: &ClientCore, peer: &Arc<Peer>) {
     {
         let mut view = View::clone(&view);
         view.record = record;
+        view.has_modes = true;
         shared.set_view(view);
     }
 }

@@ -2,14 +2,16 @@
 
 use crate::SHORT;
 use crate::nodes::Nodes;
+use anser_client::keyspaces::QuorumKind;
 use anser_client::types::Counter;
 use anser_model::RingVersion;
 use anser_model::operation::Reply;
+use anser_model::state::register::hands_over_data;
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::register::ExecuteReply;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 pub fn executed(replies: Vec<Reply>) -> Option<Outcome> {
@@ -58,4 +60,34 @@ async fn client_names_the_release_that_older_nodes_need() {
     let nodes = Nodes::start_as(3, &[Version::FOUR, Version::THREE], |_| {});
     let error = nodes.client("client").await.err().unwrap();
     assert!(error.to_string().contains("first install 0.5.0"), "{error}");
+}
+
+/// Pops from a strict keyspace whose mode no node reports. Returns whether each attempt was to be kept.
+async fn pop_without_a_known_mode(is_linearizable: bool) -> Vec<bool> {
+    let nodes = Nodes::start_with(3, |record| record.keyspaces[0].quorum = QuorumKind::Strict);
+    let attempts = Arc::new(Mutex::new(Vec::new()));
+    let log = Arc::clone(&attempts);
+    nodes.script_others(move |request| match request {
+        ClientRequest::Execute(execute) if !hands_over_data(&execute.request.commands) => {
+            executed(Vec::new())
+        }
+        ClientRequest::Execute(pop) => {
+            let is_kept = pop.request.keeping().is_some();
+            log.lock().unwrap().push(is_kept);
+            match is_kept && !is_linearizable {
+                true => Some(Outcome::Failed(Failure::NotLinearizable)),
+                false => executed(vec![Reply::Nil]),
+            }
+        }
+        _ => None,
+    });
+    let client = nodes.client("client").await.unwrap();
+    assert_eq!(client.keyspace("default").with_timeout(SHORT).list("jobs").pop_front().await.unwrap(), None);
+    attempts.lock().unwrap().clone()
+}
+
+#[tokio::test]
+async fn pop_has_its_reply_kept_before_the_client_knows_the_mode() {
+    assert_eq!(pop_without_a_known_mode(true).await, [true]);
+    assert_eq!(pop_without_a_known_mode(false).await, [true, false]);
 }

@@ -3,7 +3,7 @@
 //! A view is immutable. A newer view replaces it, and takes over the unchanged peers with their connections.
 
 use crate::transport::peer::{Peer, PeerContext};
-use anser_model::ring::{BadRingRecord, DcName, Record};
+use anser_model::ring::{BadRingRecord, DcName, QuorumKind, Record};
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::client::RingReply;
 use anser_quic::ClientConnection;
@@ -19,6 +19,8 @@ const LONG_LINK_MIN: Duration = Duration::from_millis(50);
 pub(crate) struct View {
     /// The ring, with the keyspace modes that the client has learned so far.
     pub record: Record,
+    /// Whether a node has reported the modes of all keyspaces in `record`.
+    pub has_modes: bool,
     /// The members with a known address, sorted by node ID.
     pub members: Vec<Arc<Peer>>,
     /// The members that the client may dial: all of them or, without discovery, those at listed addresses.
@@ -74,7 +76,8 @@ impl View {
         members.dedup_by_key(|peer| peer.node);
         let peers = diallable(&members);
         let home = before.and_then(|before| before.home.clone());
-        Ok(Some(View { record, members, peers, context, home, reply }))
+        let has_modes = before.is_some_and(|before| before.has_modes && before.reply.record == reply.record);
+        Ok(Some(View { record, has_modes, members, peers, context, home, reply }))
     }
 
     /// Gives a connection to a listed address to the member that has replied on it.
@@ -129,6 +132,13 @@ impl View {
     pub fn is_linearizable(&self, name: &KeyspaceName) -> bool {
         !self.record.linearizable.is_empty()
             && self.record.keyspace(name).is_some_and(|keyspace| self.record.is_linearizable(keyspace.id))
+    }
+
+    /// Whether the client has yet to learn if the keyspace is linearizable. Only a strict one can be.
+    pub fn lacks_mode_of(&self, name: &KeyspaceName) -> bool {
+        self.record
+            .keyspace(name)
+            .is_none_or(|keyspace| keyspace.quorum == QuorumKind::Strict && !self.has_modes)
     }
 
     pub fn peer(&self, node: &NodeId) -> Option<&Arc<Peer>> {
