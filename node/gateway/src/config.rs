@@ -11,7 +11,7 @@ use std::time::Duration;
 /// The number of databases that Redis has by default. A development cluster creates their keyspaces.
 pub const DATABASES: u32 = 16;
 /// With a request's own deadline, this stays below the 5 s after which redis-py and go-redis send it again.
-const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(2);
+pub(crate) const WAIT_MAX_DEFAULT: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
 /// The validated settings of a gateway.

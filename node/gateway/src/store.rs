@@ -36,7 +36,7 @@ pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub(crate) use delivery::transfer_time;
 pub use error::StoreError;
-pub(crate) use large_reads::ListedElements;
+pub(crate) use large_reads::{ListedElements, may_list};
 pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
 pub(crate) use persistence::{PERSISTENCE, Persistence};
 pub use scope::{Scope, WatchLoop, Write};
@@ -357,7 +357,7 @@ impl Store {
             return result;
         }
         let delivery = StoreDelivery::of(caller, keyspace, &key, &commands, start_by, persistence);
-        if commands.iter().any(|command| large_reads::may_list(command) || is_scattered(command)) {
+        if commands.iter().any(|command| may_list(command) || is_scattered(command)) {
             // Boxed, so that it does not enlarge the future of a plain get or put.
             return Box::pin(self.deliver_to_collection(delivery, key, commands, start_by)).await;
         }
@@ -377,15 +377,19 @@ impl Store {
         if is_scattered && self.is_being_filled(keyspace, &key) {
             delivery.timeout = Some(BULK_TIMEOUT);
         }
-        let reads: Vec<Command> =
-            commands.iter().filter(|command| large_reads::may_list(command)).cloned().collect();
+        let reads: Vec<Command> = commands.iter().filter(|command| may_list(command)).cloned().collect();
         let read =
             (!reads.is_empty()).then_some(KeyReads { keyspace: keyspace.id, key: &key, commands: &reads });
-        let _admitted = match read {
+        let admitted = match read {
             Some(read) => self.admit_read(read, start_by).await?,
             None => None,
         };
-        let executed = self.deliver(delivery, key.clone(), commands).await?;
+        let persistence = delivery.persistence.filter(|_| delivery.is_write && admitted.is_some());
+        let delivered = self.deliver(delivery, key.clone(), commands);
+        let executed = match persistence {
+            Some(persistence) => persistence.release_in_overtime(|| drop(admitted), delivered).await?,
+            None => delivered.await?,
+        };
         if let Some(read) = read {
             self.node_wide().large_reads.record(read, large_reads::listed_bytes(&executed.replies));
         }
@@ -417,8 +421,7 @@ impl Store {
         commands: Vec<Command>,
     ) -> Result<Executed, StoreError> {
         let StoreDelivery { keyspace, is_write, is_move, .. } = delivery;
-        let may_extend =
-            || is_write && keyspace.is_linearizable && self.peers_support(Capability::KeptReplies);
+        let may_extend = || is_write && keyspace.is_linearizable && self.may_extend_requests();
         let is_kept = (hands_over_data(&commands) || commits_block(&commands)) && may_extend();
         let delivery = StoreDelivery { kept_by: is_kept.then_some(&key), ..delivery };
         let is_move = is_move && may_extend();

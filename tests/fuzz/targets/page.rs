@@ -7,7 +7,7 @@ use anser_model::operation::{
     Reply, Revision, SortedSetCommand, StreamCommand,
 };
 use anser_model::pages::{Flush, FlushId, FlushStep, Page, Pages};
-use anser_model::state::register::{Paging, ProposingReplica, Register, Request};
+use anser_model::state::register::{Paging, ProposingReplica, Register, Request, Room};
 use anser_model::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
 
@@ -72,7 +72,7 @@ fn propose(register: &mut Register, commands: Vec<Command>, pages: &Pages) {
         floor: Hlc(0),
         issued_max: issued,
         default_ttl_ms: None,
-        value_bytes_max: 0, reply_silence_ms: 300_000, has_room: true };
+        value_bytes_max: 0, reply_silence_ms: 300_000, room: Room::Enough };
     let request = Request { rid: RequestId { writer: 0, seq: 0 }, issued, retry: false, commands, extension: None };
     register.propose_paged(&proposer, Some(ballot), &[request], Paging { sizes: None, pages });
 }

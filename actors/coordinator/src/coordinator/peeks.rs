@@ -31,7 +31,8 @@ impl Coordinator {
         let ring = self.view.ring.as_mut().ok_or(Failure::NotReady)?;
         let keyspace_info = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
         requester.keyspace = Some(keyspace_info.id);
-        let validated = Validated::execute(&mut self.view, &keyspace_info, request, requester.address.role)?;
+        let role = requester.address.role;
+        let validated = Validated::execute(&mut self.view, &keyspace_info, request, role, now.tick)?;
         let op = self.view.next_number();
         let (peek, progress) =
             Peek::start(op, answer_by, validated, &mut Cx { view: &mut self.view, now, out });

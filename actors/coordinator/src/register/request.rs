@@ -18,7 +18,7 @@ use anser_proto::objection::Objection;
 use anser_proto::register::ExecuteRequest;
 use anser_proto::replace::{self, EXPIRES_NEVER};
 use anser_proto::transaction::check_keys;
-use anser_proto::{Capability, Role};
+use anser_proto::{Capability, Role, Tick};
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +44,16 @@ impl Validated {
         keyspace_info: &KeyspaceInfo,
         execute: ExecuteRequest,
         from: Role,
+        now: Tick,
     ) -> Result<Validated, Failure> {
         check_transaction(&execute.request)?;
         // A forwarding coordinator has checked them, and may have learned of the upgrade before this one.
         if from != Role::Coordinator {
             check_capabilities(&execute.request.commands, view.protocol)?;
             if execute.request.extension.is_some() && !view.protocol.supports(Capability::KeptReplies) {
-                return Err(Objection::ExtensionUnsupported.into());
+                // After this objection, the sender would pop without the guarantee of a kept reply.
+                let unsupported = Objection::ExtensionUnsupported.into();
+                return Err(if view.is_negotiating(now) { Failure::NotReady } else { unsupported });
             }
         }
         if execute.request.confirmations().len() > CONFIRMATIONS_MAX {

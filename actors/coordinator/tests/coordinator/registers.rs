@@ -17,7 +17,7 @@ use crate::rig::*;
 use anser_machine::{Count, Machine, RegisterCount};
 use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_model::ring::{Keyspace, QuorumKind, Record};
-use anser_model::state::register::{Ballot, ProposeStep, ProposingReplica, Register, Request};
+use anser_model::state::register::{Ballot, ProposeStep, ProposingReplica, Register, Request, Room};
 use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, RequestId, RingVersion, proposer_rank};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -223,7 +223,7 @@ impl Bank {
             RegisterAction::Confirm { owner: sent } if *sent == owner => RegisterReply::Confirmed,
             RegisterAction::Confirm { .. } => RegisterReply::OwnerChanged,
             RegisterAction::Propose { requests, learned, prepared, lacks_room, .. } => {
-                let proposer = ProposingReplica { has_room: !lacks_room && !is_low, ..proposer };
+                let proposer = ProposingReplica { room: Room::of(*lacks_room, is_low), ..proposer };
                 register.merge(&learned.as_ref().map(decode).unwrap_or_default());
                 let stored = register.clone();
                 let step = register.propose(&proposer, *prepared, requests);
@@ -257,7 +257,7 @@ impl Bank {
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
             reply_silence_ms: 300_000,
-            has_room: true,
+            room: Room::Enough,
         }
     }
 

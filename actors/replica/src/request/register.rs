@@ -21,7 +21,7 @@ use anser_model::merkle::TreeId;
 use anser_model::operation::{Entry, Kind, PAGED_BYTES_MAX};
 use anser_model::pages::{Pages, is_page_key};
 use anser_model::state::register::{
-    Ballot, Paging, Proposal, ProposalId, ProposeStep, ProposingReplica, Register, Request,
+    Ballot, Paging, Proposal, ProposalId, ProposeStep, ProposingReplica, Register, Request, Room,
 };
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
@@ -171,7 +171,7 @@ impl RegisterStep<'_> {
             default_ttl_ms: shard.assignment.as_ref().and_then(|ring| ring.ttl_ms(tree.keyspace)),
             value_bytes_max: shard.config.limits.value_bytes_max,
             reply_silence_ms: shard.config.limits.retry_window_ms,
-            has_room: !lacks_room && shard.disk_space.is_enough(),
+            room: Room::of(lacks_room, !shard.disk_space.is_enough()),
         }
     }
 

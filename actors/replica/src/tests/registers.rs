@@ -16,7 +16,7 @@ use super::*;
 use anser_model::operation::{self, Command, Condition, Expiry, Reply};
 use anser_model::pages::Pages;
 use anser_model::ring::{Placement, QuorumKind};
-use anser_model::state::register::{Ballot, ProposalId, ProposingReplica, Register, Request, Verdict};
+use anser_model::state::register::{Ballot, ProposalId, ProposingReplica, Register, Request, Room, Verdict};
 use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
 
 /// Makes the ring's keyspace linearizable.
@@ -85,7 +85,7 @@ fn successor(mut register: Register, ballot: Ballot, request: Request) -> Regist
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
         reply_silence_ms: 300_000,
-        has_room: true,
+        room: Room::Enough,
     };
     register.merge(&Register::promise(ballot));
     register.propose(&proposer, Some(ballot), &[request]);

@@ -1,8 +1,8 @@
 //! The calls that wait at one node, by the key that they will lock first.
 //!
 //! Invariant: a queue exists exactly while one task [serves](Turn::serve) it, one batch at a time.
-//! Correctness does not depend on the choice of a queue. Their length is bounded by the connections, each of
-//! which has a bounded number of calls.
+//! Correctness does not depend on the choice of a queue. A queue grows only for calls that a client awaits,
+//! and each connection has a bounded number of those.
 
 use super::attempt::{BatchAttempt, BatchEnd, Precedent, Waiting};
 use super::evaluation::BatchMember;
@@ -50,12 +50,21 @@ impl<S, T> Clone for Queues<S, T> {
 impl<S: Clone + Ord, T> Queues<S, T> {
     /// Queues a call, and returns a turn if its queue is new. A call that declares no key is returned
     /// instead, and must [run alone](run_alone).
-    pub fn add(&self, scope: S, call: BatchCall<T>) -> Result<Option<Turn<S, T>>, BatchCall<T>> {
+    ///
+    /// A commit in doubt holds its queue up for a whole outage, while clients give up and call again. A full
+    /// queue therefore first drops the calls whose ticket `is_given_up`.
+    pub fn add(
+        &self,
+        scope: S,
+        call: BatchCall<T>,
+        is_given_up: impl Fn(&T) -> bool,
+    ) -> Result<Option<Turn<S, T>>, BatchCall<T>> {
         let mut state = self.state();
         let Some(key) = state.choose(&scope, &call) else { return Err(call) };
         state.count(&scope, &call.keys);
         let name = (scope, key);
         let is_new = !state.queues.contains_key(&name);
+        state.make_room(&name, is_given_up);
         state.queues.entry(name.clone()).or_default().push_back(call);
         Ok(is_new.then(|| Turn { queues: self.clone(), name, running: Vec::new(), is_closed: false }))
     }
@@ -85,6 +94,19 @@ impl<S: Clone + Ord, T> State<S, T> {
         let contended: Vec<&Key> = call.keys.iter().filter(is_contended).collect();
         let home = self.homes.choose(scope, &call.keys, &contended, call.began.ms());
         home.or_else(|| call.source.as_ref().or(call.keys.iter().min()).cloned())
+    }
+
+    /// Visits the calls only if the queue would have to grow, which keeps the cost per call constant.
+    fn make_room(&mut self, name: &(S, Key), is_given_up: impl Fn(&T) -> bool) {
+        let Some(queue) = self.queues.get_mut(name).filter(|queue| queue.len() == queue.capacity()) else {
+            return;
+        };
+        let (dropped, kept): (VecDeque<_>, _) = queue.drain(..).partition(|call| is_given_up(&call.ticket));
+        *queue = kept;
+        queue.reserve(queue.len());
+        for call in dropped {
+            self.uncount(&name.0, call.keys);
+        }
     }
 
     fn count(&mut self, scope: &S, keys: &[Key]) {
@@ -226,15 +248,32 @@ pub async fn run_alone<H: BatchHost>(host: &H, call: BatchCall<H::Ticket>) {
 
 #[cfg(test)]
 mod tests {
-    use super::{BatchCall, Key, Queues, Turn};
+    use super::{BatchCall, Key, Queues, Turn, Waiting};
     use anser_model::Hlc;
     use anser_proto::Tick;
+
+    const GIVEN_UP: u8 = 0;
 
     fn add_on_another_thread(queues: &Queues<(), u8>, ticket: u8) -> Option<Turn<(), u8>> {
         let keys = vec![Key::new("k").unwrap()];
         let call =
             BatchCall { ticket, keys, source: None, needs_locks: false, began: Hlc(1), deadline: Tick(1) };
-        std::thread::scope(|threads| threads.spawn(|| queues.add((), call).unwrap()).join().unwrap())
+        std::thread::scope(|threads| {
+            threads.spawn(|| queues.add((), call, |ticket| *ticket == GIVEN_UP).unwrap()).join().unwrap()
+        })
+    }
+
+    #[test]
+    fn calls_that_are_given_up_do_not_pile_up_behind_a_stalled_batch() {
+        let queues = Queues::default();
+        let mut stalled = add_on_another_thread(&queues, 1).unwrap();
+        for ticket in [GIVEN_UP; 100].into_iter().chain([2]).chain([GIVEN_UP; 100]) {
+            assert!(add_on_another_thread(&queues, ticket).is_none());
+        }
+        let waiting: Vec<u8> = std::iter::from_fn(|| stalled.take()).map(|call| call.ticket).collect();
+        assert!(waiting.starts_with(&[1, 2]) && waiting.len() <= 8, "{waiting:?}");
+        drop(stalled);
+        assert!(queues.is_empty());
     }
 
     #[test]

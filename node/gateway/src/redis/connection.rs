@@ -2,9 +2,6 @@
 //!
 //! Invariants: the task does a bounded amount of work before it yields, and never waits for its client while
 //! it holds anything that another connection needs. All its buffers count towards the gateway's budget.
-//!
-//! A client that does not read is not simply paused, since many libraries send a whole pipeline before they
-//! read, and would deadlock. Its commands continue until the unread replies reach their limit.
 
 mod departure;
 mod dispatch;
@@ -19,10 +16,11 @@ mod socket;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod unread;
 mod window;
+mod work;
 
 use crate::metrics::CloseReason;
-use crate::redis::outcome::UNREAD_BYTES_MAX;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::Session;
 use crate::redis::session::clients::ClientMemory;
@@ -41,6 +39,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, Sleep};
+use unread::STALL;
 
 /// Log filters name this target.
 const LOG_TARGET: &str = "anser_gateway::connection";
@@ -48,10 +47,6 @@ const LOG_TARGET: &str = "anser_gateway::connection";
 pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// The limit on unread replies before a login.
 const UNREAD_BYTES_MAX_BEFORE_LOGIN: usize = 64 << 10;
-/// While the client is reading, its commands pause at this size of unread replies.
-const UNREAD_BYTES_PAUSE: usize = 4 << 20;
-/// A client has stopped reading if it has accepted no output for this long.
-const STALL: Duration = Duration::from_secs(1);
 /// A connection whose input has ended closes if it has accepted no output for this long.
 const STALL_WHEN_CLOSING_MAX: Duration = Duration::from_secs(30);
 /// Replies are written before the end of their batch once they reach this size or this age.
@@ -199,6 +194,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.session.waits.restart();
         }
         self.is_paused = self.must_pause();
+        self.session.is_backlogged.set(self.is_backlogged());
         if self.is_paused {
             self.needs_input = false;
         } else {
@@ -418,11 +414,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         self.session.client.blocked_since()
     }
 
-    /// Whether new commands wait for the client to read.
-    fn must_pause(&self) -> bool {
-        self.socket.output.len() > UNREAD_BYTES_PAUSE && !self.session.client.has_stalled_for(STALL)
-    }
-
     /// Reports the connection's memory. This may evict it.
     fn report_usage(&self) {
         let Session { service, client, transaction_bytes, listed_bytes, .. } = &*self.session;
@@ -449,7 +440,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         {
             return Some(Turn::Abort(CloseReason::Access));
         }
-        if unread_bytes > UNREAD_BYTES_MAX && self.session.client.has_stalled_for(STALL) {
+        if self.has_too_many_unread_replies() {
             return Some(self.overflow("it does not read its replies"));
         }
         if self.socket.input.len() > BLOCKED_INPUT_BYTES_MAX {

@@ -66,6 +66,14 @@ pub(crate) fn no_room() -> StoreError {
     )
 }
 
+/// The error of a command that would add to the replies that its client has stopped reading.
+pub(crate) fn unread_replies() -> StoreError {
+    StoreError::refused(
+        Cause::Overloaded,
+        "this connection has too many unread replies; nothing was changed; read them, and send shorter pipelines",
+    )
+}
+
 /// The error that replaces a reply beyond [`REPLY_BYTES_MAX`], after its command has run.
 pub(crate) fn reply_too_large() -> Frame {
     let limit = REPLY_BYTES_MAX >> 20;

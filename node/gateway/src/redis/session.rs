@@ -25,6 +25,7 @@ use crate::redis::batches::CallBatches;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::redis::keyspace::counts::KeyCounts;
+use crate::redis::outcome;
 use crate::refusals::Refusals;
 use crate::store::{Abandonment, Keyspace, Persistence, Store, StoreError, WriteSet};
 use anser_model::Key;
@@ -171,6 +172,8 @@ pub(crate) struct Session {
     pub(crate) has_failed_watch: Cell<bool>,
     /// Whether a block or a script is running that tries again for as long as its client is connected.
     pub(crate) has_patient_block: Cell<bool>,
+    /// Whether so many replies are unread that the commands with large replies are refused.
+    pub(crate) is_backlogged: Cell<bool>,
     pub(crate) waits: Waits,
     /// The number of writes that are running, or may have been applied.
     writes: Cell<u64>,
@@ -215,6 +218,7 @@ impl Session {
             watch: RefCell::default(),
             has_failed_watch: Cell::new(false),
             has_patient_block: Cell::new(false),
+            is_backlogged: Cell::new(false),
             writes: Cell::new(0),
             durable: Cell::new(None),
             confirmed: Cell::new(1),
@@ -353,6 +357,10 @@ impl Session {
         let started = Instant::now();
         if started >= start_by {
             return Err(StoreError::WaitedTooLong);
+        }
+        let returns_data = |command: &Command| command.is_read() || command.hands_over_data();
+        if self.is_backlogged.get() && commands.iter().any(returns_data) {
+            return Err(outcome::unread_replies());
         }
         let caller = self.caller()?;
         let keyspace = self.keyspace()?;

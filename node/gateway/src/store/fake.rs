@@ -31,6 +31,8 @@ pub(crate) struct FakeNode {
     pub batches: RefCell<Vec<Vec<ClientRequest>>>,
     /// The payloads of the published messages.
     pub published: RefCell<Vec<Bytes>>,
+    /// Whether publications get no reply.
+    pub drops_publications: Cell<bool>,
     /// The requests to the membership actor and to other gateways, which get no reply.
     pub unanswered: RefCell<Vec<Envelope>>,
     /// The time that each reply takes.
@@ -121,6 +123,9 @@ impl GatewayHost for FakeSession {
         let mut requests = Vec::new();
         for envelope in batch {
             if let Body::Channel(ChannelRequest::Publish(messages)) = &envelope.body {
+                if self.node.drops_publications.get() {
+                    continue;
+                }
                 self.node
                     .published
                     .borrow_mut()
@@ -245,6 +250,7 @@ pub(crate) fn run_with(
             stalls: Arc::new(StallDetector::new(move || Tick(stalled_us.load(Relaxed)))),
             batches: RefCell::default(),
             published: RefCell::default(),
+            drops_publications: Cell::new(false),
             unanswered: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),

@@ -156,7 +156,7 @@ fn repeated_bytes(command: &Command) -> usize {
 }
 
 /// Whether a command reads elements of a collection.
-pub(super) fn may_list(command: &Command) -> bool {
+pub(crate) fn may_list(command: &Command) -> bool {
     !matches!(command, Command::String(_)) && command.is_read()
 }
 

@@ -4,13 +4,16 @@
 //! remembers the result, so a repetition under the same request ID either returns that or runs the write. A
 //! reply that the register keeps is asked for as long as a client waits for it.
 
+use std::pin::pin;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 /// How long after the latest start of its command a write is repeated. With the default `max_wait`, the reply
 /// then precedes the 5 s timeout of common libraries, which would send the command a second time.
 pub(crate) const PERSISTENCE: Duration = Duration::from_millis(2500);
+/// How long after its last ordinary attempt a request is in overtime. This covers the transfer of its data.
+const OVERTIME_AFTER: Duration = Duration::from_secs(5);
 
 /// The limits on the repetitions of a write in doubt. Its first attempt has its usual time in any case.
 #[derive(Clone, Copy)]
@@ -28,6 +31,21 @@ impl Persistence<'_> {
     /// The limits for a command that must start by `start_by`.
     pub(crate) fn after(start_by: Instant) -> Persistence<'static> {
         Persistence { until: start_by + PERSISTENCE, abandoned: None, has_client: None }
+    }
+
+    /// Awaits a request, and calls `release` if that outlasts these limits. A request whose reply is kept can
+    /// wait for days, and must not hold the resources that the requests for healthy keys need.
+    pub(crate) async fn release_in_overtime<T>(
+        self,
+        release: impl FnOnce(),
+        request: impl Future<Output = T>,
+    ) -> T {
+        let mut request = pin!(request);
+        if let Ok(result) = timeout_at(self.until + OVERTIME_AFTER, request.as_mut()).await {
+            return result;
+        }
+        release();
+        request.await
     }
 
     pub(super) fn is_awaited(self) -> bool {

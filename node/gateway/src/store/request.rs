@@ -36,11 +36,8 @@ impl Store {
         delivery: StoreDelivery<'_>,
         request: impl Fn(RequestId, Hlc, bool) -> ClientRequest,
     ) -> Result<Outcome, StoreError> {
-        let StoreDelivery { keyspace, is_write, bytes, start_by, .. } = delivery;
-        let _admitted = match start_by {
-            Some(start_by) => Some(self.admit(bytes, start_by).await?),
-            None => None,
-        };
+        let StoreDelivery { keyspace, is_write, .. } = delivery;
+        let mut admitted = self.admit_if_needed(&delivery).await?;
         let node = &self.0.exchange.node;
         let identities = &self.node_wide().identities;
         let started = node.tick();
@@ -98,7 +95,10 @@ impl Store {
                 RetryStep::Reroute(_) => driver.reroute(route, elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 RetryStep::GiveUp(error) => {
-                    let time = match delivery.is_awaited(driver) && !self.is_removed() {
+                    let is_awaited = delivery.is_awaited(driver) && !self.is_removed();
+                    // It may wait for days, while the requests for healthy keys need the admission.
+                    admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
+                    let time = match is_awaited {
                         true if has_timed_out => timeout * SLOW_REPLY_TIMEOUTS,
                         true => timeout,
                         false => persistence_time.saturating_sub(elapsed).min(timeout),
@@ -122,6 +122,14 @@ impl Store {
             StoreError::NotReady if self.is_serving() => StoreError::ReplicasNotReady,
             error => error,
         }
+    }
+
+    async fn admit_if_needed(
+        &self,
+        delivery: &StoreDelivery<'_>,
+    ) -> Result<Option<SemaphorePermit<'_>>, StoreError> {
+        let Some(start_by) = delivery.start_by else { return Ok(None) };
+        self.admit(delivery.bytes, start_by).await.map(Some)
     }
 
     /// Waits, in order of arrival, until the gateway's share of the coordinator has room.

@@ -186,7 +186,7 @@ impl Process {
 impl Gateway {
     /// Queues a call. Returns the task that serves its queue, if that is new.
     fn enqueue(self, queues: &Queues<(), Ticket>, call: BatchCall<Ticket>) -> Option<Task> {
-        match queues.add((), call) {
+        match queues.add((), call, |_| false) {
             Ok(None) => None,
             Ok(Some(turn)) => Some(Box::pin(async move { turn.serve(&self).await })),
             Err(call) => {

@@ -202,7 +202,8 @@ pub(super) async fn send(wiring: &RefCell<Wiring>, part: Part, timeout: Duration
             Duration::from_millis(wiring.borrow_mut().rng.between(SHORT_TIMEOUT_MS.0, SHORT_TIMEOUT_MS.1));
     }
     let Part { key, commands } = part;
-    let may_extend = wiring.borrow().protocol.supports(Capability::KeptReplies);
+    let protocol = wiring.borrow().protocol;
+    let may_extend = protocol.supports(Capability::KeptReplies) || protocol == Version::OLDEST;
     let is_kept = may_extend && (hands_over_data(&commands) || commits_block(&commands));
     let is_move = may_extend && asking.is_move;
     let extension = is_move.then(|| Box::new(RequestExtension { is_move, ..RequestExtension::default() }));

@@ -3,7 +3,7 @@
 use crate::oracle::collections::{Collections, UnpagedTwin};
 use crate::oracle::is_refused;
 use anser_model::operation::{Entry, Environment, Reply, Revision, apply};
-use anser_model::state::register::{ProposeStep, ProposingReplica, Request, Verdict};
+use anser_model::state::register::{ProposeStep, ProposingReplica, Request, Room, Verdict};
 use anser_model::{Hlc, Key};
 
 const PROPOSER: ProposingReplica = ProposingReplica {
@@ -14,7 +14,7 @@ const PROPOSER: ProposingReplica = ProposingReplica {
     default_ttl_ms: None,
     value_bytes_max: 0,
     reply_silence_ms: 300_000,
-    has_room: true,
+    room: Room::Enough,
 };
 pub(super) const ENVIRONMENT: Environment = Environment {
     next_revision: Revision(0),

@@ -5,7 +5,7 @@ use crate::{FULL_ROTATION, SHORT, VALUE};
 use anser_client::keyspaces::QuorumKind;
 use anser_client::{ErrorKind, KeyspaceHandle};
 use anser_model::operation::{Command, Reply, Revision};
-use anser_model::state::register::{ProposeStep, ProposingReplica, Register, Request, Verdict};
+use anser_model::state::register::{ProposeStep, ProposingReplica, Register, Request, Room, Verdict};
 use anser_model::token::RevisionToken;
 use anser_model::{Hlc, Key, KeyspaceId, KeyspaceName, Level, RingVersion, proposer_rank};
 use anser_proto::client::{ClientRequest, Failure, GetReceipt, GetReply, Outcome};
@@ -187,7 +187,7 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
         reply_silence_ms: 300_000,
-        has_room: true,
+        room: Room::Enough,
     };
     let mut register = register.lock().unwrap();
     let mut prepared = None;

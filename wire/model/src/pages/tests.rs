@@ -9,7 +9,9 @@ mod streams;
 
 use super::*;
 use crate::operation::{Command, End, ListCommand, PageCommand, Reply};
-use crate::state::register::{Backing, Paging, ProposeStep, ProposingReplica, Register, Request, Verdict};
+use crate::state::register::{
+    Backing, Paging, ProposeStep, ProposingReplica, Register, Request, Room, Verdict,
+};
 use crate::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +43,7 @@ impl Store {
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
             reply_silence_ms: 300_000,
-            has_room: true,
+            room: Room::Enough,
         };
         let mut register = Register::default();
         register.propose(&proposer, None, &[]);

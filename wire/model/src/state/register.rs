@@ -22,7 +22,7 @@ pub use kept::{
     OVERDUE_MAX,
 };
 pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_BYTES_MAX, RECORDS_MAX};
-pub use propose::{Paging, ProposeStep, ProposingReplica, Verdict};
+pub use propose::{Paging, ProposeStep, ProposingReplica, Room, Verdict};
 pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 pub use request::{
     CONFIRMATIONS_MAX, Keeping, ReplyConfirmation, Request, RequestExtension, commits_block, hands_over_data,

@@ -36,6 +36,18 @@ impl Bank {
 #[test]
 fn extension_is_refused_before_protocol_7() {
     let mut bank = owned();
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
+    let take = bank.kept_request();
+    assert_eq!(outcome(&bank.run_request(take)), Outcome::Failed(Objection::ExtensionUnsupported.into()));
+}
+
+#[test]
+fn new_node_is_not_ready_for_an_extension_while_it_may_learn_the_protocol_version() {
+    let mut bank = owned();
+    let take = bank.kept_request();
+    assert_eq!(outcome(&bank.run_request(take)), Outcome::Failed(Failure::NotReady));
+
+    bank.pass(5_000_000);
     let take = bank.kept_request();
     assert_eq!(outcome(&bank.run_request(take)), Outcome::Failed(Objection::ExtensionUnsupported.into()));
 }

@@ -3,7 +3,7 @@
 use super::{Stored, asked, list, page, request, scan, shown};
 use crate::rig::*;
 use anser_model::operation::{Command, Condition, Entry, Expiry, PieceCommand, Reply, Revision, Value};
-use anser_model::state::register::{Ballot, ProposingReplica, Register, Request};
+use anser_model::state::register::{Ballot, ProposingReplica, Register, Request, Room};
 use anser_model::{Hlc, KeyState, KeyspaceId, Level, RequestId, RingVersion};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -53,7 +53,7 @@ fn register(commands: &[Command]) -> Register {
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
         reply_silence_ms: 300_000,
-        has_room: true,
+        room: Room::Enough,
     };
     let mut register = Register::default();
     register.propose(&proposer, None, &[]);

@@ -4,7 +4,7 @@ use super::{BANK, INVALID, action, answer, ask, number, pin, reply, rig_of, toke
 use crate::rig::*;
 use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::pages::{FlushId, Page};
-use anser_model::state::register::{ProposingReplica, Register, Request};
+use anser_model::state::register::{ProposingReplica, Register, Request, Room};
 use anser_model::{Hlc, KeyState, PartitionId, RequestId};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::gossip::PeerState;
@@ -49,7 +49,7 @@ pub(super) fn state_of(values: &[&[u8]]) -> KeyState {
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
         reply_silence_ms: 300_000,
-        has_room: true,
+        room: Room::Enough,
     };
     let mut register = Register::default();
     register.propose(&proposer, None, &[]);

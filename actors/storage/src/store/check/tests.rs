@@ -11,7 +11,7 @@ use anser_machine::{CompactionInputs, FrozenMemtable, MemtableEntry, Superseded,
 use anser_model::merkle::Fingerprint;
 use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::ring::{Compression, KeyPosition};
-use anser_model::state::register::{Ballot, ProposingReplica, Register, Request};
+use anser_model::state::register::{Ballot, ProposingReplica, Register, Request, Room};
 use anser_model::state::{Supersedes, Write};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, RequestId, VersionBody};
 
@@ -155,7 +155,7 @@ fn registers_without_a_value() -> [Bytes; 3] {
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
             reply_silence_ms: 300_000,
-            has_room: true,
+            room: Room::Enough,
         };
         let rid = RequestId { writer: 1, seq: 1 };
         let request = Request { rid, issued: clock, retry: false, commands: vec![command], extension: None };

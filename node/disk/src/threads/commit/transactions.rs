@@ -54,7 +54,7 @@ mod tests {
     use anser_model::merkle::Fingerprint;
     use anser_model::operation::{Age, Claim, Command, TransactionCommand, TransactionId};
     use anser_model::ring::KeyPosition;
-    use anser_model::state::register::{ProposingReplica, Request};
+    use anser_model::state::register::{ProposingReplica, Request, Room};
     use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId};
     use anser_storage::StoreKey;
     use bytes::Bytes;
@@ -70,7 +70,7 @@ mod tests {
             default_ttl_ms: None,
             value_bytes_max: 100,
             reply_silence_ms: 300_000,
-            has_room: true,
+            room: Room::Enough,
         };
         let rid = RequestId { writer: 1, seq: 1 };
         let request = Request { rid, issued: clock, retry: false, commands: vec![command], extension: None };

@@ -6,7 +6,7 @@ use anser_model::operation::{
     Command, Environment, PageCommand, PieceCommand, Reply, Revision, TransactionCommand,
 };
 use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
-use anser_model::state::register::{self, Paging, ProposingReplica, Register, Request, Verdict};
+use anser_model::state::register::{self, Paging, ProposingReplica, Register, Request, Room, Verdict};
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::Tick;
 use anser_proto::transaction::{self, Part, PartError, TransactionDriver};
@@ -143,7 +143,7 @@ impl Gateway {
             began: Hlc(1),
             deadline: self.now().plus_ms(4000),
         };
-        self.queues.add((), call).unwrap_or_else(|_| panic!("{text} has no key"))
+        self.queues.add((), call, |_| false).unwrap_or_else(|_| panic!("{text} has no key"))
     }
 
     /// The requests of the last calls, besides peeks. Concurrent ones share a line.
@@ -226,7 +226,7 @@ impl Gateway {
                 .filter(|it| *it > 0)
                 .unwrap_or(VALUE_BYTES_MAX),
             reply_silence_ms: 300_000,
-            has_room: true,
+            room: Room::Enough,
         };
         let rid = self.request_id();
         let requests =

@@ -2,7 +2,7 @@
 //!
 //! Invariant: a command gets the result that it would get in a request of its own, at the same position.
 
-use crate::store::StoreError;
+use crate::store::{StoreError, may_list};
 use anser_model::operation::{
     COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, REQUEST_REPLY_BYTES_MAX, Rejection, Reply, StringCommand,
 };
@@ -21,6 +21,8 @@ pub(super) struct RequestSizes {
     /// Whether a read may be rejected for the size of the replies before it. It then has to run again, which
     /// it cannot do after a later write.
     may_repeat_a_read: bool,
+    /// Whether it has a read of a collection, which may be too large.
+    has_listing: bool,
 }
 
 impl RequestSizes {
@@ -32,6 +34,7 @@ impl RequestSizes {
             value_bytes_max,
             replies_bytes: 0,
             may_repeat_a_read: false,
+            has_listing: false,
         }
     }
 
@@ -50,8 +53,14 @@ impl RequestSizes {
         self.commands += 1;
         self.payload_bytes = payload_bytes;
         self.may_repeat_a_read |= may_be_rejected;
+        self.has_listing |= reply_bytes > 0 && may_list(command);
         self.replies_bytes += reply_bytes;
         true
+    }
+
+    /// Whether the command would discard data even if an earlier read of this request is refused.
+    pub(super) fn is_discard_after_listing(&self, command: &Command) -> bool {
+        self.has_listing && discards_data(command)
     }
 
     fn reply_bytes_max(&self, command: &Command) -> usize {
@@ -74,6 +83,11 @@ impl RequestSizes {
             _ => 0,
         }
     }
+}
+
+/// Whether a command may remove data without returning it.
+pub(super) fn discards_data(command: &Command) -> bool {
+    !command.is_read() && !command.stores_data() && !command.hands_over_data()
 }
 
 /// Whether the failure of a request with several commands may be due to only some of them.

@@ -49,6 +49,11 @@ impl<T> Lanes<T> {
         self.queues.get(key).into_iter().flatten()
     }
 
+    /// Like [`Lanes::waiting`]. The caller must not change the positions.
+    pub(super) fn waiting_mut(&mut self, key: &Key) -> impl Iterator<Item = &mut T> {
+        self.queues.get_mut(key).into_iter().flatten()
+    }
+
     pub(super) fn push(&mut self, key: Key, work: T) {
         match self.queues.entry(key) {
             Entry::Occupied(mut queue) => queue.get_mut().push_back(work),

@@ -9,6 +9,7 @@ use super::lanes::Lanes;
 use super::replies::{Replies, ReplyNumber};
 use super::tasks::Tasks;
 use super::window::{PipelineWindow, RUNNING_MAX};
+use super::work::{self, Form, Origin, Work};
 use crate::redis::outcome;
 use crate::redis::session::{Session, pubsub, unexpected_reply};
 use crate::redis::transaction::{self, ScriptCall};
@@ -34,48 +35,6 @@ const WORK_OVERHEAD_BYTES: usize = 384;
 const SCRIPT_WEIGHT: usize = 16;
 /// The most repetitions of each part of a write that has more keys than the largest window.
 const PART_RETRIES_MAX: u8 = 4;
-
-/// Work that waits for its key.
-enum Work {
-    Command(Command, Origin),
-    /// With the time at which it was read.
-    Script(Box<ScriptCall>, ReplyNumber, Instant),
-}
-
-impl Work {
-    fn position(&self) -> u64 {
-        match self {
-            Work::Command(_, Origin { ticket, .. }) | Work::Script(_, ticket, _) => ticket.0,
-        }
-    }
-
-    fn may_write(&self) -> bool {
-        match self {
-            Work::Command(_, origin) => origin.is_write,
-            Work::Script(..) => true,
-        }
-    }
-}
-
-/// The destination and properties of a command's reply.
-struct Origin {
-    ticket: ReplyNumber,
-    form: Form,
-    /// When the command was read.
-    arrival: Instant,
-    is_write: bool,
-    /// Whether the command needs a request of its own, because a shared one has failed.
-    is_alone: bool,
-    /// How often the command may still run again after a temporary failure.
-    retries: u8,
-    bytes: usize,
-}
-
-enum Form {
-    Whole(Render),
-    /// The index of this part of a multi-key command.
-    Part(usize),
-}
 
 /// Consecutive `PUBLISH` commands that have not started.
 struct Publications {
@@ -223,8 +182,9 @@ impl Pipeline {
     ) {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
+        let is_write = !command.is_read();
         let origin =
-            Origin { ticket, form, arrival, is_write: !command.is_read(), is_alone: false, retries, bytes };
+            Origin { ticket, form, arrival, is_write, is_alone: false, is_withheld: false, retries, bytes };
         self.push(key, Work::Command(command, origin));
     }
 
@@ -319,7 +279,8 @@ impl Pipeline {
         let mut origins = Vec::<Origin>::with_capacity(capacity);
         while let Some(Work::Command(command, origin)) = queue.pop_front_if(|work| match work {
             Work::Command(command, origin) => {
-                origins.last().is_none_or(|last| may_share_request(&session, last, origin))
+                origins.last().is_none_or(|last| work::may_share_request(&session, last, origin))
+                    && !(group.is_discard_after_listing(command) && session.is_linearizable())
                     && group.admit(command)
             }
             Work::Script(..) => false,
@@ -330,6 +291,11 @@ impl Pipeline {
             {
                 self.command_bytes -= origin.bytes;
                 self.replies.fill_part(origin.ticket, *part, false, Ok(Reply::Skipped), session.protocol());
+                continue;
+            }
+            if origin.is_withheld {
+                self.command_bytes -= origin.bytes;
+                origin.answer(&mut self.replies, Err(work::withheld()), session.protocol());
                 continue;
             }
             commands.push(command);
@@ -418,7 +384,10 @@ impl Pipeline {
         let last_write = origins.iter().rposition(|origin| origin.is_write);
         let mut replies = result.map(Vec::into_iter);
         let protocol = self.session.protocol();
-        for (index, Origin { ticket, form, is_write, bytes, .. }) in origins.into_iter().enumerate() {
+        let mut has_failed_read = false;
+        for (index, origin) in origins.into_iter().enumerate() {
+            let Origin { ticket, is_write, bytes, .. } = origin;
+            let is_part = matches!(origin.form, Form::Part(_));
             let mut result = match &mut replies {
                 Ok(replies) => replies.next().ok_or_else(unexpected_reply),
                 Err(error) => Err(error.clone()),
@@ -431,7 +400,7 @@ impl Pipeline {
             let may_refuse = reply_bytes >= REFUSED_BYTES_MIN
                 && last_write.is_none_or(|write| write < index)
                 && !self.lanes.waiting(&key).any(Work::may_write)
-                && (matches!(form, Form::Whole(_)) || self.newest_write <= ticket.0)
+                && (!is_part || self.newest_write <= ticket.0)
                 && !self.is_followed;
             if may_refuse && !self.make_room(*collected_bytes + reply_bytes) {
                 result = Err(outcome::no_room());
@@ -439,18 +408,14 @@ impl Pipeline {
                 *collected_bytes += reply_bytes;
             }
             self.command_bytes -= bytes;
-            match form {
-                Form::Whole(render) => {
-                    let frame = result.map_or_else(|error| error.frame(), |reply| render.frame(reply));
-                    self.replies.fill(ticket, frame, protocol);
-                }
-                Form::Part(part) => {
-                    self.replies.fill_part(ticket, part, is_write, result, protocol);
-                    if is_write {
-                        self.prolong(ticket);
-                    }
-                }
+            has_failed_read |= !is_write && work::is_failed_read(&result);
+            origin.answer(&mut self.replies, result, protocol);
+            if is_part && is_write {
+                self.prolong(ticket);
             }
+        }
+        if has_failed_read && self.session.is_linearizable() {
+            self.lanes.waiting_mut(&key).for_each(Work::note_failed_read);
         }
         // Only after the repeated commands are back, since a lane without work is removed.
         self.lanes.finish(key);
@@ -483,11 +448,4 @@ impl Pipeline {
     fn make_room(&self, reply_bytes: usize) -> bool {
         self.session.service.clients.make_room(&self.session.client, reply_bytes)
     }
-}
-
-/// Whether a command may join the request of its predecessor. One that has waited too long fails without the
-/// commands that arrived after it.
-fn may_share_request(session: &Session, previous: &Origin, next: &Origin) -> bool {
-    !previous.is_alone
-        && (previous.arrival == next.arrival || Instant::now() < session.waits.start_by(previous.arrival))
 }

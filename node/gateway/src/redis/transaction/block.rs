@@ -156,7 +156,9 @@ impl<'a> Block<'a> {
             }
         }
         // Only now, so that a subscriber who reacts to a message finds the writes of its block.
-        self.outgoing.publish(session).await.map_err(|error| error.frame())?;
+        let later_items = self.stages.iter().flat_map(|(_, items)| items);
+        let may_have_written = self.items.iter().chain(later_items).any(Item::may_write);
+        self.outgoing.publish(session, may_have_written).await.map_err(|error| error.frame())?;
         // An error inside the reply must not make a library retry, since other commands have taken effect.
         Ok(frames.into_iter().map(|frame| Neighbours::TRANSACTION.protect(frame)).collect())
     }
@@ -285,7 +287,12 @@ impl<'a> Block<'a> {
         // All stages reserve their room first, so that every command can at least get its error.
         let reserved_bytes = later.iter().chain([first]).map(Shares::reserved_bytes).sum();
         let free_bytes = session.service.limits.workspace.reply_bytes_max.saturating_sub(reserved_bytes);
-        let mut progress = Progress { parts: JointResult::default(), free_bytes, refusal: None };
+        let mut progress = Progress {
+            parts: JointResult::default(),
+            free_bytes,
+            refusal: None,
+            has_handed_over_data: false,
+        };
         let mut frames = first.commit(order, &mut progress, self.start_by()).await?;
         for ((action, items), shares) in self.stages.iter().zip(later) {
             // Nothing runs after a stage with a refusal. A flush would delete values whose read was refused.

@@ -13,6 +13,7 @@ use super::pace::Deadline;
 use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
 use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
+use crate::redis::outcome;
 use crate::redis::session::unexpected_reply;
 use crate::store::{KeyClaim, StoreError, WriteTarget};
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
@@ -77,6 +78,9 @@ async fn submit(
     let started = Instant::now();
     if started >= start_by {
         return Err(StoreError::WaitedTooLong.into());
+    }
+    if session.is_backlogged.get() {
+        return Err(outcome::unread_replies().into());
     }
     check_named_keys(plan).map_err(Failure::TooLarge)?;
     let deadline = start_by + plan.lock_wait;

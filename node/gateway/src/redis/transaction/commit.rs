@@ -96,9 +96,10 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let mut outgoing = Outgoing::default();
     outgoing.add_script(&call.publications);
     let key = call.key();
+    let may_write = !call.is_read_only();
     let items = [Item::Script(call)];
     let result = match only_reply(on_copies(&Plan::new(session, &items, start_by), key.as_ref()).await) {
-        Ok(frame) => outgoing.publish(session).await.map(|()| frame),
+        Ok(frame) => outgoing.publish(session, may_write).await.map(|()| frame),
         Err(error) => Err(error),
     };
     result.unwrap_or_else(|error| error.frame())

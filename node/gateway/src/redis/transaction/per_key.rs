@@ -1,7 +1,8 @@
 //! Commits the items of a block as one plan per key. The plans of a [phase](WritePhase) run concurrently.
 //!
-//! Invariant (I-64): a key's items either all have their replies, or are all refused without effect. Each
-//! plan gets a part of the room for the block's reply, so that no reply of a write has to be dropped.
+//! Invariant (I-64): a key's items either all have their replies, or all have the same error. Each plan gets
+//! a part of the room for the block's reply, so that no reply of a write has to be dropped. A failure of one
+//! key fails the whole block, unless that would drop the data that another key has handed over (I-320).
 
 use super::commit;
 use super::failure::Failure;
@@ -9,6 +10,7 @@ use super::pace::{self, Deadline, READ_WEIGHT, WEIGHT_MAX};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::{self, Obstacle};
 use super::write_order::{WriteOrder, WritePhase};
+use crate::cause::Cause;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
@@ -27,6 +29,7 @@ use tokio::time::Instant;
 
 /// The memory of a refusal's error. Each command reserves it until its plan has committed.
 const REFUSAL_BYTES: usize = 320;
+const NOT_RUN_AFTER_FAILURE: &str = "not run, since a command on another key in its transaction has failed";
 
 /// The items of one key, or the scripts without a key.
 struct Share {
@@ -39,6 +42,16 @@ struct Share {
 impl Share {
     fn reserved_bytes(&self) -> usize {
         self.items.len() * REFUSAL_BYTES
+    }
+
+    /// Whether its answers may hold the only copy of data that it removes.
+    fn may_hand_over_data(&self) -> bool {
+        let mut has_read = false;
+        self.items.iter().any(|item| {
+            let Item::Command(_, command) = item else { return item.may_write() };
+            has_read |= command.is_read();
+            command.hands_over_data() || (has_read && !command.is_read())
+        })
     }
 }
 
@@ -67,8 +80,10 @@ pub(super) struct Progress {
     pub parts: JointResult,
     /// The room that remains for replies.
     pub free_bytes: usize,
-    /// The first refusal.
+    /// The first refusal, or the reason why the rest of a failed block does not run.
     pub refusal: Option<StoreError>,
+    /// Whether the client needs the single replies even if another key fails.
+    pub has_handed_over_data: bool,
 }
 
 /// The answers of a share that are still to be rendered, or its refusal.
@@ -271,6 +286,8 @@ impl<'a> Shares<'a> {
                 Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
                 Ok(Verdict::Committed { answers, has_written }) => {
                     progress.parts.record(has_written, Ok(()));
+                    progress.has_handed_over_data |=
+                        has_written && self.session.is_linearizable() && share.may_hand_over_data();
                     if progress.parts.has_written() {
                         deadline.extend();
                     }
@@ -296,7 +313,11 @@ impl<'a> Shares<'a> {
                     progress.refusal.get_or_insert_with(|| error.clone());
                     *place = Some(Err(error));
                 }
-                Err(failure) => _ = progress.parts.record::<()>(false, Err(failure.into())),
+                Err(failure) => {
+                    let error = StoreError::from(failure);
+                    progress.parts.record::<()>(false, Err(error.clone()));
+                    *place = Some(Err(error));
+                }
             }
         }
         let must_stop = is_full || progress.parts.has_failed();
@@ -414,15 +435,16 @@ fn take_next<'a>(
 impl Progress {
     /// Refuses the shares that have not run, unless the whole block has failed.
     fn finish(&mut self, all: Vec<Option<Answers>>) -> Result<Vec<Answers>, Frame> {
-        if let Some(error) = self.parts.error() {
-            return Err(error);
+        let not_run = match self.parts.error() {
+            Some(error) if !self.has_handed_over_data => return Err(error),
+            Some(_) => StoreError::refused(Cause::Overloaded, NOT_RUN_AFTER_FAILURE),
+            // Without a failure, only a full reply keeps a share from running.
+            None => StoreError::from(Failure::Refused(Refusal::Replies)),
+        };
+        if self.parts.has_failed() || all.iter().any(Option::is_none) {
+            self.refusal.get_or_insert_with(|| not_run.clone());
         }
-        // Without a failure, only a full reply keeps a share from running.
-        let no_room = StoreError::from(Failure::Refused(Refusal::Replies));
-        if all.iter().any(Option::is_none) {
-            self.refusal.get_or_insert_with(|| no_room.clone());
-        }
-        Ok(all.into_iter().map(|answers| answers.unwrap_or_else(|| Err(no_room.clone()))).collect())
+        Ok(all.into_iter().map(|answers| answers.unwrap_or_else(|| Err(not_run.clone()))).collect())
     }
 
     /// Accounts for a reply that is kept until the block ends.

@@ -2,7 +2,8 @@
 //!
 //! Invariant (I-333): a block that is too large for a transaction writes its lists, sets, sorted sets and
 //! streams only after all its other writes have succeeded. Applications keep the IDs of jobs in those, and
-//! a worker drops an ID whose job it does not find.
+//! a worker drops an ID whose job it does not find. Only the keys that it merely removes from come later
+//! still, so that a block that moves jobs never removes a job that it has failed to add.
 
 use super::plan::Item;
 use anser_model::operation::Command;
@@ -19,16 +20,19 @@ pub(super) enum WriteOrder {
 /// The keys of a block that run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WritePhase {
-    /// Strings, hashes, deletes, expiry times, and the keys that are only read.
+    /// Strings, hashes, and the keys that are only read.
     Data,
     /// Keys with a script, which may write either a job or its ID.
     Scripts,
     /// Lists, sets, sorted sets and streams.
     Queues,
+    /// Keys whose writes add no data, such as deletes, trims and acknowledgements.
+    Removals,
 }
 
 impl WritePhase {
-    pub(super) const ALL: [WritePhase; 3] = [WritePhase::Data, WritePhase::Scripts, WritePhase::Queues];
+    pub(super) const ALL: [WritePhase; 4] =
+        [WritePhase::Data, WritePhase::Scripts, WritePhase::Queues, WritePhase::Removals];
 }
 
 impl WriteOrder {
@@ -36,9 +40,16 @@ impl WriteOrder {
     pub(super) fn phase(self, items: &[Item]) -> WritePhase {
         match self {
             WriteOrder::Concurrent => WritePhase::Data,
+            WriteOrder::QueuesLast if only_removes(items) => WritePhase::Removals,
             WriteOrder::QueuesLast => items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data),
         }
     }
+}
+
+fn only_removes(items: &[Item]) -> bool {
+    let mut writes = items.iter().filter(|item| item.may_write()).peekable();
+    writes.peek().is_some()
+        && writes.all(|item| matches!(item, Item::Command(_, command) if !command.stores_data()))
 }
 
 fn earliest_phase(item: &Item) -> WritePhase {

@@ -70,6 +70,23 @@ fn reply_in_doubt_is_asked_for_through_an_outage_of_an_hour() {
 }
 
 #[test]
+fn requests_in_doubt_leave_the_admission_to_others() {
+    run(async |store, caller, _, answer| {
+        answer.set(|| None);
+        let in_doubt = (0..store.config().requests_max).map(|_| wait_for(store, caller, TAKE, HOUR));
+        let admission = async {
+            sleep(Duration::from_secs(1)).await;
+            assert!(store.admit(0, Instant::now()).await.is_err());
+            sleep(Duration::from_secs(10)).await;
+            drop(store.admit(usize::MAX / 2, Instant::now()).await.unwrap());
+            answer.set(done);
+        };
+        let (results, ()) = tokio::join!(futures_util::future::join_all(in_doubt), admission);
+        assert!(results.iter().all(Result::is_ok));
+    });
+}
+
+#[test]
 fn asking_ends_with_its_client_and_never_starts_for_other_writes() {
     for (command, expected_s) in [(TAKE, 60..70), (WRITE, 0..10)] {
         run(async |store, caller, _, answer| {

@@ -42,8 +42,30 @@ pub struct ProposingReplica {
     pub value_bytes_max: usize,
     /// A kept reply is usually overdue after its receiver has been silent for this long.
     pub reply_silence_ms: u64,
-    /// Whether this replica and a quorum have disk space for further data.
-    pub has_room: bool,
+    /// The disk space for further data.
+    pub room: Room,
+}
+
+/// Whether a key's replicas have disk space for further data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Room {
+    /// The proposing replica and a quorum have space.
+    Enough,
+    /// Only another proposer can add data.
+    LocalShortage,
+    /// No proposer can add data.
+    QuorumShortage,
+}
+
+impl Room {
+    /// Combines the states of a quorum and of the proposing replica.
+    pub fn of(quorum_lacks_room: bool, is_local_low: bool) -> Room {
+        match (quorum_lacks_room, is_local_low) {
+            (true, _) => Room::QuorumShortage,
+            (false, true) => Room::LocalShortage,
+            (false, false) => Room::Enough,
+        }
+    }
 }
 
 /// The inputs of a step that concern paged collections.
@@ -260,7 +282,7 @@ impl Proposal {
         if request.issued > proposer.issued_max {
             return Verdict::TooNew;
         }
-        if !proposer.has_room && self.needs_room(request) {
+        if proposer.room != Room::Enough && self.needs_room(request) {
             return self.refuse_for_room(proposer, request);
         }
         // A request that must wait is not recorded, so it can be proposed again under the same ID.

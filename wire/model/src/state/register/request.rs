@@ -112,11 +112,15 @@ impl Request {
     }
 }
 
-/// Whether the reply to these commands may hold the only copy of the data that they remove. The replies of a
-/// transaction's steps never do, since they are provisional.
+/// Whether the reply to these commands may hold the only copy of the data that they remove. That includes a
+/// read before a write, such as `LRANGE` before `LTRIM`. The replies of a transaction's steps never do, since
+/// they are provisional.
 pub fn hands_over_data(commands: &[Command]) -> bool {
-    !matches!(commands.first(), Some(Command::Transaction(_)))
-        && commands.iter().any(Command::hands_over_data)
+    if matches!(commands.first(), Some(Command::Transaction(_))) {
+        return false;
+    }
+    let mut from_first_read = commands.iter().skip_while(|command| !command.is_read());
+    from_first_read.any(|command| !command.is_read()) || commands.iter().any(Command::hands_over_data)
 }
 
 /// Whether these commands commit a script or a block, whose client may be owed the data that it has removed.

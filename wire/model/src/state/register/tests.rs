@@ -24,7 +24,7 @@ fn proposer(owner: u64, now_ms: u64) -> ProposingReplica {
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
         reply_silence_ms: 300_000,
-        has_room: true,
+        room: Room::Enough,
     }
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::data::backup_file::Chain;
 use anser_model::operation::{Age, Claim, Command, TransactionCommand, TransactionId};
 use anser_model::ring::KeyPosition;
-use anser_model::state::register::{ProposeStep, ProposingReplica, Register, Request};
+use anser_model::state::register::{ProposeStep, ProposingReplica, Register, Request, Room};
 use anser_model::{Hlc, Key, KeyspaceId, PartitionId, RequestId};
 use anser_storage::StoreKey;
 use anser_storage::store::salvage::SalvagedEntry;
@@ -31,7 +31,7 @@ fn counter(key: &'static str, later: Vec<Vec<Command>>) -> SalvagedEntry {
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
         reply_silence_ms: 300_000,
-        has_room: true,
+        room: Room::Enough,
     };
     let mut register = Register::default();
     for (commands, seq) in [vec![INCREMENT]].into_iter().chain(later).zip(1_u64..) {

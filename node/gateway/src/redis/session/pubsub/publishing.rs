@@ -38,17 +38,25 @@ impl Outgoing {
         self.0.push(Rc::clone(held));
     }
 
-    /// Publishes the messages. Any failure is *unknown*, since a retry would repeat the writes.
-    pub async fn publish(self, session: &Session) -> Result<(), StoreError> {
+    /// Publishes the messages. A failure is *unknown*, since a retry would repeat the writes.
+    ///
+    /// It is only reported to the operator after a write in a linearizable keyspace. The error would replace
+    /// a reply that may hold a popped element, whereas messages may be lost in any case.
+    pub async fn publish(self, session: &Session, may_have_written: bool) -> Result<(), StoreError> {
         let publications: Vec<Publication> = self.0.iter().flat_map(|held| held.take()).collect();
         if publications.is_empty() {
             return Ok(());
         }
-        Box::pin(publish(session, publications)).await.map_err(|_| {
-            StoreError::Unknown(
+        match Box::pin(publish(session, publications)).await {
+            Ok(()) => Ok(()),
+            Err(error) if may_have_written && session.is_linearizable() => {
+                tracing::warn!(%error, "the messages of a script or transaction may not have been published");
+                Ok(())
+            }
+            Err(_) => Err(StoreError::Unknown(
                 "its writes succeeded, but its messages may not have been published".to_owned(),
-            )
-        })
+            )),
+        }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests of pops, moves and blocks while the replicas fail. Time is virtual.
 
 mod in_doubt;
+mod pipelines;
 
 use super::replicas::Replicas;
 use super::{Client, Setup, is_error, request};
@@ -99,6 +100,10 @@ impl Outage {
 
 /// Runs a test with two connections to a linearizable keyspace, whose list `jobs` has the items a and b.
 fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
+    run_with(fake::config(), test);
+}
+
+fn run_with(config: Config, test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
     let mut replicas = Replicas::new(Setup::real(true));
     let outage = Outage::default();
     let shared = outage.clone();
@@ -117,7 +122,7 @@ fn run(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Outage)) {
         }
     };
     // Several transactions are admitted at once.
-    let config = Config { requests_max: 64, ..fake::config() };
+    let config = Config { requests_max: 64, ..config };
     fake::run_with(config, coordinator, async |store, caller, fake| {
         let mut record = fake::record();
         record.linearizable.insert(KeyspaceId(1));
@@ -153,6 +158,19 @@ async fn remaining_output(client: &mut Client<'_>) -> String {
 
 fn popped(item: &'static str) -> Frame {
     Frame::Array(vec![Frame::bulk("jobs"), Frame::bulk(item)])
+}
+
+#[test]
+fn block_outwaits_an_outage_only_within_a_raised_max_wait() {
+    for (wait_max_s, succeeds) in [(2, false), (10, false), (30, true)] {
+        let config = Config { wait_max: Duration::from_secs(wait_max_s), ..fake::config() };
+        run_with(config, async |worker, _, outage| {
+            outage.begin(Onset::Refusal, 20);
+            let reply = worker.exec(["HSET unacked job a", "ZADD index 1 job"].map(request)).await;
+            assert_eq!(is_error(&reply, "NOREPLICAS"), !succeeds, "{reply:?}");
+            assert_eq!(reply == Frame::Array(vec![Frame::Integer(1); 2]), succeeds);
+        });
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use anser_model::operation::{
 };
 use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
 use anser_model::state::ExecutingReplica;
-use anser_model::state::register::{Paging, ProposeStep, ProposingReplica, Register, Request, Verdict};
+use anser_model::state::register::{Paging, ProposeStep, ProposingReplica, Register, Request, Room, Verdict};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RequestId, RingVersion};
 use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -167,7 +167,7 @@ impl Replicas {
             default_ttl_ms: None,
             value_bytes_max: self.setup.value_bytes_max,
             reply_silence_ms: 300_000,
-            has_room: true,
+            room: Room::Enough,
         };
         let sizes = PageSizes {
             unpaged_bytes: self.setup.unpaged_bytes,

@@ -2,7 +2,7 @@
 
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
-use anser_proto::client::ClientRequest;
+use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::time::Duration;
@@ -58,4 +58,31 @@ fn unknown_write_withholds_the_queues_of_a_large_block() {
         assert!(is_error(&reply, "UNKNOWN"), "{reply:?}");
         assert_eq!(client.run(COUNT_QUEUES).await, Frame::Integer(0));
     });
+}
+
+#[test]
+fn large_block_returns_a_replaced_value_although_another_key_fails() {
+    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "list").then_some(Fault::LostReply);
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("SET c element").await;
+        let Frame::Array(replies) = client.exec(large_block(request("SET c new GET"))).await else {
+            panic!("the block has no single replies")
+        };
+        assert!(is_error(&replies[0], "UNKNOWN"), "{:?}", replies[0]);
+        assert_eq!(replies.last(), Some(&Frame::bulk("element")));
+    });
+}
+
+#[test]
+fn large_block_that_moves_jobs_removes_none_after_a_refused_push() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "list").then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    for removal in ["DEL source", "LTRIM source 1 -1", "LPOP source"] {
+        run_with_faults(fault, async |[mut client, ..], _| {
+            client.run("RPUSH source a").await;
+            client.exec(large_block(request(removal))).await;
+            assert_eq!(client.run("LLEN source").await, Frame::Integer(1), "{removal}");
+        });
+    }
 }

@@ -3,7 +3,7 @@
 //! Such a request may get a later timestamp under its ID, so that no horizon leaves it in doubt. Invariant
 //! (I-33): when its reply ends, a horizon or the record of dropped replies covers all those timestamps.
 
-use super::{ProposingReplica, Request, Verdict};
+use super::{ProposingReplica, Request, Room, Verdict};
 use crate::state::register::kept::KeptResult;
 use crate::state::register::{ASKING_MS_MAX, KEPT_BYTES_MAX, Proposal};
 
@@ -50,10 +50,11 @@ impl Proposal {
         }
     }
 
-    /// Refuses a request that adds data. The refusal of a retry is kept, since its receiver would otherwise
-    /// stay in doubt until there is room, and might hold up the calls that make room.
+    /// Refuses a request that adds data. If no proposer could accept a retry, its refusal is kept. Its
+    /// receiver would otherwise stay in doubt until there is room, and might hold up the pops behind it.
     pub(super) fn refuse_for_room(&mut self, proposer: &ProposingReplica, request: &Request) -> Verdict {
-        let Some(keeping) = request.keeping().filter(|_| request.retry) else { return Verdict::NoRoom };
+        let is_final = request.retry && proposer.room == Room::QuorumShortage;
+        let Some(keeping) = request.keeping().filter(|_| is_final) else { return Verdict::NoRoom };
         self.kept.get_or_insert_default().keep(request, keeping, KeptResult::NoRoom, proposer.clock.ms());
         Verdict::NoRoomForAnyAttempt
     }

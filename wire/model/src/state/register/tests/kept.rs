@@ -290,13 +290,13 @@ fn lack_of_room_refuses_only_new_data() {
     moved.extension.get_or_insert_default().is_move = true;
     let length = |length| Verdict::Replied(vec![Reply::Integer(length)]);
     assert_eq!(queue.run(&applied), length(3));
-    queue.replica.has_room = false;
+    queue.replica.room = Room::QuorumShortage;
     assert_eq!(queue.run(&refused), Verdict::NoRoom);
     assert_eq!(queue.run(&again(&applied)), length(3));
     assert_eq!(queue.run(&moved), length(4));
     let pop = queue.pop(1);
     assert_eq!(job(&queue.run(&pop)), 0);
-    queue.replica.has_room = true;
+    queue.replica.room = Room::Enough;
     assert_eq!(queue.run(&refused), length(4));
 }
 
@@ -304,15 +304,34 @@ fn lack_of_room_refuses_only_new_data() {
 fn refusal_of_a_retry_for_lack_of_room_holds_for_its_delayed_first_attempt() {
     let mut queue = Queue::new(1, 1);
     let first = Request { commands: vec![put(Expiry::Never, Condition::None)], ..queue.pop(1) };
-    queue.replica.has_room = false;
+    queue.replica.room = Room::QuorumShortage;
     assert_eq!(queue.run(&first), Verdict::NoRoom);
     assert_eq!(queue.run(&again(&first)), Verdict::NoRoomForAnyAttempt);
     let state = KeyState::from(queue.register.clone());
     assert_eq!(KeyState::decode(&state.encode()), Ok(state));
-    queue.replica.has_room = true;
+    queue.replica.room = Room::Enough;
     assert_eq!(queue.run(&first), Verdict::NoRoomForAnyAttempt);
     queue.confirm(&first);
     assert_eq!(queue.run(&first), Verdict::Forgotten);
+}
+
+#[test]
+fn retry_that_only_its_proposer_has_no_room_for_succeeds_at_another() {
+    let mut queue = Queue::new(1, 1);
+    let first = Request { commands: vec![put(Expiry::Never, Condition::None)], ..queue.pop(1) };
+    queue.replica.room = Room::LocalShortage;
+    assert_eq!(queue.run(&again(&first)), Verdict::NoRoom);
+    queue.replica.room = Room::Enough;
+    assert!(matches!(queue.run(&again(&first)), Verdict::Replied(_)));
+}
+
+#[test]
+fn read_hands_over_data_if_a_write_follows_it() {
+    let delete = Command::Delete { condition: Condition::None };
+    assert!(hands_over_data(&[POP]));
+    assert!(hands_over_data(&[Command::Get, delete.clone()]));
+    assert!(!hands_over_data(&[delete, Command::Get]));
+    assert!(!hands_over_data(&[Command::Get, Command::Get]));
 }
 
 #[test]

@@ -45,6 +45,32 @@ fn block_in_doubt_learns_its_verdict_after_a_long_outage() {
 }
 
 #[test]
+fn pipelined_read_and_delete_learn_their_result_after_an_outage() {
+    run(async |worker, _, outage| {
+        worker.run("SET job a").await;
+        outage.begin(Onset::LostReply, 40);
+        send(worker, "GET job\nDEL job\nQUIT\n").await;
+        assert_eq!(remaining_output(worker).await, "$1\r\na\r\n:1\r\n+OK\r\n");
+    });
+}
+
+#[test]
+fn commit_in_doubt_leaves_the_admission_to_others() {
+    run(async |worker, _, outage| {
+        outage.begin(Onset::LostCommitReply, 40);
+        let store = outage.service.upgrade().unwrap().store.clone();
+        let admission = async {
+            sleep(Duration::from_secs(20)).await;
+            // A transaction takes nine permits.
+            let all = (0..store.config().requests_max / 9).map(|_| store.admit_transaction(Instant::now()));
+            assert!(futures_util::future::join_all(all).await.iter().all(Result::is_ok));
+        };
+        let (reply, ()) = tokio::join!(worker.run("LMOVE jobs active LEFT LEFT"), admission);
+        assert_eq!(reply, Frame::bulk("a"));
+    });
+}
+
+#[test]
 fn move_in_doubt_is_given_up_once_its_client_has_left() {
     run(async |worker, _, outage| {
         outage.begin(Onset::LostCommitReply, 50);
@@ -94,4 +120,20 @@ fn pop_in_doubt_of_a_closing_connection_ends_with_its_client_or_its_node() {
             assert!(remaining_output(worker).await.starts_with("-UNKNOWN"));
         });
     }
+}
+
+#[test]
+fn failed_publication_does_not_replace_a_popped_element() {
+    run(async |worker, _, _| {
+        worker.fake.drops_publications.set(true);
+        let reply = worker.exec(["LPOP jobs", "PUBLISH news taken"].map(request)).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::bulk("a"), Frame::Integer(0)]));
+        assert!(is_error(&worker.exec([request("PUBLISH news alone")]).await, "UNKNOWN"));
+
+        // Virtual time would jump to the next timeout while the script runs on its thread.
+        tokio::time::resume();
+        let script = "redis.call('PUBLISH', 'news', 'taken') return redis.call('LPOP', KEYS[1])";
+        let reply = worker.exec([super::super::eval(script, "1 jobs")]).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::bulk("b")]));
+    });
 }

@@ -1,0 +1,53 @@
+//! Tests of pipelines whose replies hold the only copy of their jobs.
+
+use super::*;
+
+#[test]
+fn trim_does_not_run_after_a_refused_read() {
+    for removal in ["LTRIM large 2 -1", "DEL large"] {
+        run(async |worker, other, _| {
+            let job = "x".repeat(9 << 20);
+            for _ in 0..2 {
+                worker.run(&format!("RPUSH large {job}")).await;
+            }
+            send(worker, &format!("LRANGE large 0 -1\n{removal}\n")).await;
+            assert!(worker.read().await.is_error());
+            assert!(is_error(&worker.read().await, "ERR not run"));
+            assert_eq!(other.run("LLEN large").await, Frame::Integer(2));
+        });
+    }
+}
+
+#[test]
+fn trim_runs_after_an_error_that_redis_has_too() {
+    run(async |worker, _, _| {
+        send(worker, "SMEMBERS jobs\nDEL jobs\n").await;
+        assert!(is_error(&worker.read().await, "WRONGTYPE"));
+        assert_eq!(worker.read().await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn client_that_reads_late_gets_every_job_that_was_taken() {
+    const JOBS: usize = 120;
+    let config = Config { buffer_bytes_max: 512 << 20, ..fake::config() };
+    run_with(config, async |worker, other, _| {
+        let job = "x".repeat(1 << 20);
+        for number in 0..JOBS {
+            other.run(&format!("SET job{number} {job}")).await;
+        }
+        let takes: String = (0..JOBS).map(|number| format!("GETDEL job{number}\n")).collect();
+        send(worker, &takes).await;
+        sleep(Duration::from_secs(5)).await;
+        send(worker, "SET result done\n").await;
+        sleep(Duration::from_secs(1)).await;
+        let mut refused = 0;
+        for number in 0..JOBS {
+            let is_refused = worker.read().await.is_error();
+            assert_eq!(other.run(&format!("EXISTS job{number}")).await, Frame::Integer(is_refused.into()));
+            refused += usize::from(is_refused);
+        }
+        assert!((1..JOBS - 64).contains(&refused), "{refused}");
+        assert_eq!(worker.read().await, Frame::OK);
+    });
+}
