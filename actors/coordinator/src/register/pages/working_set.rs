@@ -1,6 +1,7 @@
 //! Loads the pages at which a read or a batch has faulted, and keeps them until it ends.
 //!
-//! Invariant: every load adds pages, and their size is bounded. A request therefore faults finitely often.
+//! Invariant: every load and every wave adds pages, and their size is bounded. A request therefore faults
+//! finitely often.
 
 use super::wave::{Wave, WaveRequest};
 use crate::operation::Cx;
@@ -27,7 +28,7 @@ pub(in crate::register) enum Load {
     Missing(Vec<PageId>),
     /// The pages would exceed the limit.
     TooLarge,
-    /// A request failed.
+    /// All requests of a wave failed.
     Failed,
 }
 
@@ -66,14 +67,20 @@ impl WorkingSet {
         }
         let Some(mut wave) = self.wave.take_if(|wave| wave.is_complete()) else { return Load::Pending };
         let results = wave.finish();
-        results.loaded.into_iter().for_each(|page| self.pinned.insert(page));
         if !results.missing.is_empty() {
-            Load::Missing(results.missing)
-        } else if !results.failed.is_empty() {
-            Load::Failed
-        } else {
-            self.send(target, wave.deadline, cx)
+            return Load::Missing(results.missing);
         }
+        if results.loaded.is_empty() {
+            return Load::Failed;
+        }
+        results.loaded.into_iter().for_each(|page| self.pinned.insert(page));
+        // A busy replica may refuse a part of every wave. A new start would drop the other pages, and the
+        // load would never end.
+        for request in results.failed {
+            let WaveRequest::Load(page) = request else { unreachable!("these waves only load") };
+            self.unsent.push(page);
+        }
+        self.send(target, wave.deadline, cx)
     }
 
     fn send(&mut self, target: &Target, deadline: Tick, cx: &mut Cx<'_>) -> Load {
