@@ -121,6 +121,7 @@ const GAUGES: &[(&str, Labels)] = &[
     ("anser_memtable_bytes", &[("shard", &["0"])]),
     ("anser_tree_bytes", &[("shard", &["0"])]),
     ("anser_tombstones", &[("shard", &["0"])]),
+    ("anser_oldest_tombstone_timestamp_seconds", &[("shard", &["0"])]),
     ("anser_index_bytes", &[("shard", &["0"])]),
     ("anser_sstables", &[("shard", &["0"])]),
     ("anser_table_bytes", &[("shard", &["0"])]),

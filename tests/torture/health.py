@@ -24,6 +24,8 @@ PASSING_CONDITIONS = [
     "anser_certificate_renewal_failing",
     "anser_maintenance_end_timestamp_seconds",
 ]
+OLDEST_TOMBSTONE = "anser_oldest_tombstone_timestamp_seconds{"
+DROPPED_REPLY_DUE_S_MIN = 28 * 86400
 TTL_S = 600
 TTL_ERROR_MAX_S = 10
 EXPIRY_PROBES_MAX = 12
@@ -101,9 +103,16 @@ def stranded_client(clients: Clients) -> str | None:
 
 
 def uncollected(cluster: Cluster) -> str | None:
-    """No tombstone remains. The intents and commit records of transactions count as tombstones too."""
+    """No tombstone remains. The intents and commit records of transactions count as tombstones too.
+
+    Only a tombstone that records the dropped reply of a dead gateway may stay. It is due weeks later.
+    """
     for machine in cluster.machines:
-        if count := machine.metric("anser_tombstones"):
+        metrics = machine.page("/metrics")
+        count = metric_in(metrics, "anser_tombstones")
+        lines = [line for line in metrics.text.splitlines() if line.startswith(OLDEST_TOMBSTONE)]
+        oldest = min(filter(None, (float(line.split()[-1]) for line in lines)), default=0)
+        if count and oldest < time.time() + DROPPED_REPLY_DUE_S_MIN:
             return f"{machine.name} still has {count:.0f} tombstones, intents or commit records"
     return None
 

@@ -67,6 +67,7 @@ struct Shards {
     tree_bytes: Vec<Gauge>,
     index_bytes: Vec<Gauge>,
     tombstones: Vec<Gauge>,
+    oldest_tombstones: Vec<Gauge>,
     tables: Vec<Gauge>,
     table_bytes: Vec<Gauge>,
     stubs: Vec<Gauge>,
@@ -166,6 +167,7 @@ impl NodeMeter {
             tree_bytes: each("anser_tree_bytes"),
             index_bytes: each("anser_index_bytes"),
             tombstones: each("anser_tombstones"),
+            oldest_tombstones: each("anser_oldest_tombstone_timestamp_seconds"),
             tables: each("anser_sstables"),
             table_bytes: each("anser_table_bytes"),
             stubs: each("anser_stubs"),
@@ -414,6 +416,10 @@ impl NodeMeter {
                 cluster.record = Some(record.clone());
             }
             Fact::PeersChanged(peers) => cluster.peers = peers.clone(),
+            Fact::RootsChanged { shard, dead_from_ms, .. } => {
+                let seconds = dead_from_ms.unwrap_or_default() / 1000;
+                self.set_shard_gauge(*shard, |shards| &shards.oldest_tombstones, seconds)
+            }
             Fact::TombstoneGcPaused(pause) => cluster.gc_pause.observe(Instant::now(), pause.as_deref()),
             _ => {}
         }

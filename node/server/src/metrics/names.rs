@@ -143,6 +143,10 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_memtable_bytes", "Bytes in memtables"),
     ("anser_tree_bytes", "Memory used by Merkle trees, in bytes"),
     ("anser_tombstones", "Tombstones and values with a TTL that tombstone GC is tracking"),
+    (
+        "anser_oldest_tombstone_timestamp_seconds",
+        "The earliest time from which GC can consider a tracked key; 0 without any",
+    ),
     ("anser_hints_pending", "Hints (one per keyspace and partition) awaiting handoff to the target"),
     ("anser_index_bytes", "Memory used by SSTable indexes and Bloom filters, in bytes"),
     ("anser_sstables", "SSTables on disk"),
