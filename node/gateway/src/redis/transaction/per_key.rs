@@ -336,6 +336,7 @@ impl<'a> Shares<'a> {
             reply_bytes_max: room_bytes,
             // Any other key may belong to a share that runs at the same time.
             may_add_keys: false,
+            is_partial: self.shares.len() > 1,
             ..Plan::new(self.session, &share.items, start_by)
         };
         match commit::on_key(&plan, share.key.as_ref()).await? {

@@ -16,7 +16,9 @@ pub(super) async fn send(
 ) -> Result<Verdict, Failure> {
     let count = commands.len();
     let has_written = !commands.iter().all(Command::is_read);
-    let needs_undo = has_written && (count > 1 || commands.iter().any(returns_data));
+    // The guard also marks the request as a block, whose verdict a linearizable key keeps (I-320).
+    let keeps_verdict = !plan.is_partial && plan.session.is_linearizable();
+    let needs_undo = has_written && (keeps_verdict || count > 1 || commands.iter().any(returns_data));
     let undo = KeyCommand::AllOrNothing { reply_bytes_max: plan.reply_bytes_max as u64 };
     let guards = needs_undo.then_some(undo).into_iter().chain(required.map(KeyCommand::Require));
     let request = guards.map(Command::Key).chain(commands).collect();

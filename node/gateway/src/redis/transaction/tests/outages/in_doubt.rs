@@ -45,6 +45,14 @@ fn block_in_doubt_learns_its_verdict_after_a_long_outage() {
 }
 
 #[test]
+fn block_of_a_single_write_learns_its_verdict_after_a_long_outage() {
+    run(async |producer, _, outage| {
+        outage.begin(Onset::LostReply, 40);
+        assert_eq!(producer.exec([request("RPUSH jobs c")]).await, Frame::Array(vec![Frame::Integer(3)]));
+    });
+}
+
+#[test]
 fn pipelined_read_and_delete_learn_their_result_after_an_outage() {
     run(async |worker, _, outage| {
         worker.run("SET job a").await;
