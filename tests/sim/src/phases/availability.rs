@@ -163,13 +163,10 @@ pub(super) fn check_final_state(world: &mut World) {
         }
     }
     check_replicas(world);
-    // Anti-entropy keeps sending requests. Only a leaked one outlasts this wait.
-    let at_rest = |cluster: &Cluster| {
-        cluster.nodes.iter().flat_map(|node| &node.hosts).all(|host| host.requests() == 0)
-    };
-    // A client of job queues may have left an attempt that has a long timeout.
+    // Anti-entropy keeps sending requests. Only a leaked one outlasts this wait. A client of job queues may
+    // have left an attempt that has a long timeout.
     let idle_us = if world.cluster.profile.has_queues { job_queues::TIMEOUT_US_MAX } else { IDLE_US };
-    let _late = world.wait_for(idle_us, at_rest);
+    let _late = world.wait_for(idle_us, is_at_rest);
     for n in 0..world.cluster.nodes.len() {
         let now = world.cluster.nodes[n].tick(world.cluster.now());
         for actor in 0..world.cluster.nodes[n].hosts.len() {
@@ -184,4 +181,9 @@ pub(super) fn check_final_state(world: &mut World) {
             world.cluster.recorder.verify(Invariant::NoLeakedRequests, result);
         }
     }
+}
+
+/// Whether no actor has an unanswered request.
+pub(super) fn is_at_rest(cluster: &Cluster) -> bool {
+    cluster.nodes.iter().flat_map(|node| &node.hosts).all(|host| host.requests() == 0)
 }

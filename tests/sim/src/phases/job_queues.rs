@@ -1,10 +1,13 @@
 //! Starts the clients of job queues, and checks the queues of the recovered cluster: beside a dead receiver,
 //! on nearly full disks, and once they are drained.
 
+use super::availability::is_at_rest;
 use super::ledgers::are_idle;
 use crate::calls;
 use crate::clients::Client;
-use crate::clients::job_queues::{BUSY_QUEUE, HUGE_BYTES, HUGE_QUEUE, LARGE_BYTES, QueueClient, SMALL_BYTES};
+use crate::clients::job_queues::{
+    BUSY_QUEUE, HUGE_BYTES, HUGE_QUEUE, LARGE_BYTES, QueueClient, SMALL_BYTES, TIMEOUT_US_MAX,
+};
 use crate::cluster::Cluster;
 use crate::faults::space;
 use crate::invariants::{
@@ -66,6 +69,9 @@ pub(super) fn check_queues(world: &mut World) {
         return;
     }
     let rng = &mut SimRng::new(world.cluster.seed, "last jobs");
+    // An attempt that its client has left may have a long timeout. It holds a permit of load shedding until
+    // then, and a simulated coordinator may have only one.
+    let _late = world.wait_for(TIMEOUT_US_MAX, is_at_rest);
     check_low_space(world, rng);
     if calls::has_huge_elements(&world.cluster) {
         check_dead_receiver(world, rng);
