@@ -4,6 +4,7 @@
 //! that order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
 //! Consecutive `PUBLISH` commands form one barrier.
 
+use super::failed_reads::FailedReads;
 use super::group::{self, RequestSizes};
 use super::lanes::Lanes;
 use super::replies::{Replies, ReplyNumber};
@@ -74,6 +75,7 @@ enum Finished {
 pub(super) struct Pipeline {
     session: Rc<Session>,
     pub(super) replies: Replies,
+    pub(super) failed_reads: FailedReads,
     lanes: Lanes<Work>,
     window: PipelineWindow,
     tasks: Tasks<Finished>,
@@ -94,6 +96,7 @@ impl Pipeline {
         Pipeline {
             session,
             replies: Replies::default(),
+            failed_reads: FailedReads::default(),
             lanes: Lanes::new(Work::position),
             window: PipelineWindow::new(),
             tasks: Tasks::new(),
@@ -183,8 +186,8 @@ impl Pipeline {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
         let is_write = !command.is_read();
-        let origin =
-            Origin { ticket, form, arrival, is_write, is_alone: false, is_withheld: false, retries, bytes };
+        let is_withheld = self.failed_reads.contains(&key) && group::discards_data(&command);
+        let origin = Origin { ticket, form, arrival, is_write, is_alone: false, is_withheld, retries, bytes };
         self.push(key, Work::Command(command, origin));
     }
 
@@ -416,6 +419,7 @@ impl Pipeline {
         }
         if has_failed_read && self.session.is_linearizable() {
             self.lanes.waiting_mut(&key).for_each(Work::note_failed_read);
+            self.failed_reads.add(&key);
         }
         // Only after the repeated commands are back, since a lane without work is removed.
         self.lanes.finish(key);

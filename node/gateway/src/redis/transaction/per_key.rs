@@ -219,10 +219,11 @@ impl<'a> Shares<'a> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut deadline = Deadline::new(self.session, start_by);
         let mut withheld = None;
+        let phases = order.phases(self.shares.iter().map(|share| share.items.as_slice()));
         for phase in WritePhase::ALL {
             withheld = withheld.or_else(|| self.refused_write(&all).map(withheld_after));
-            let due =
-                self.shares.iter().zip(&mut all).filter(|(share, _)| order.phase(&share.items) == phase);
+            let pending = self.shares.iter().zip(&mut all);
+            let due = pending.zip(&phases).filter(|(_, own)| **own == phase).map(|(pending, _)| pending);
             if let Some(error) = &withheld {
                 due.for_each(|(_, place)| *place = Some(Err(error.clone())));
             } else if self.commit_phase(due.collect(), progress, &mut deadline).await?.is_break() {

@@ -4,6 +4,9 @@
 //! streams only after all its other writes have succeeded. Applications keep the IDs of jobs in those, and
 //! a worker drops an ID whose job it does not find. Only the keys that it merely removes from come later
 //! still, so that a block that moves jobs never removes a job that it has failed to add.
+//!
+//! A block that begins with deletes of keys or fields keeps those first. It clears the old state of its jobs,
+//! and a later delete would erase what a worker has written meanwhile.
 
 use super::plan::Item;
 use anser_model::operation::Command;
@@ -36,13 +39,26 @@ impl WritePhase {
 }
 
 impl WriteOrder {
-    /// The phase of a key with these items.
-    pub(super) fn phase(self, items: &[Item]) -> WritePhase {
-        match self {
-            WriteOrder::Concurrent => WritePhase::Data,
-            WriteOrder::QueuesLast if only_removes(items) => WritePhase::Removals,
-            WriteOrder::QueuesLast => items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data),
+    /// The phase of each key, given its items, in the order in which the block first names the keys.
+    pub(super) fn phases<'a>(self, keys: impl Iterator<Item = &'a [Item]>) -> Vec<WritePhase> {
+        if self == WriteOrder::Concurrent {
+            return keys.map(|_| WritePhase::Data).collect();
         }
+        // Decided by the first key that is either a queue that grows, or other data that is removed.
+        let mut deletes_first = None;
+        let phase_of = |items: &[Item]| {
+            let phase = items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data);
+            match (phase, only_removes(items)) {
+                (WritePhase::Data, true) if *deletes_first.get_or_insert(true) => WritePhase::Data,
+                (_, true) => WritePhase::Removals,
+                (WritePhase::Queues, false) => {
+                    deletes_first.get_or_insert(false);
+                    phase
+                }
+                (_, false) => phase,
+            }
+        };
+        keys.map(phase_of).collect()
     }
 }
 

@@ -38,6 +38,17 @@ fn large_block_writes_its_queues_last() {
 }
 
 #[test]
+fn large_block_that_begins_with_deletes_runs_them_before_its_queues() {
+    Setup::real(true).run(async |client| {
+        let mut block = large_block(request("DEL result2"));
+        block.splice(..0, ["LTRIM started 1 -1", "DEL result1"].map(request));
+        client.exec(block).await;
+        let expected = ["result1", "a", "b", "result2", "list", "set", "sorted", "stream", "started"];
+        assert_eq!(written_keys(client), expected);
+    });
+}
+
+#[test]
 fn refused_write_withholds_the_queues_of_a_large_block() {
     run(async |[mut client, ..], _| {
         client.fake.delay.set(Duration::from_millis(10));

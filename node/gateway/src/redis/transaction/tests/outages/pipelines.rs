@@ -19,6 +19,25 @@ fn trim_does_not_run_after_a_refused_read() {
 }
 
 #[test]
+fn trim_far_behind_a_refused_read_runs_only_in_the_next_pipeline() {
+    const BETWEEN: usize = 3000;
+    run(async |worker, other, _| {
+        let job = "x".repeat(9 << 20);
+        for _ in 0..2 {
+            worker.run(&format!("RPUSH large {job}")).await;
+        }
+        send(worker, &format!("LRANGE large 0 -1\n{}DEL large\n", "PING\n".repeat(BETWEEN))).await;
+        assert!(worker.read().await.is_error());
+        for _ in 0..BETWEEN {
+            worker.read().await;
+        }
+        assert!(is_error(&worker.read().await, "ERR not run"));
+        assert_eq!(other.run("LLEN large").await, Frame::Integer(2));
+        assert_eq!(worker.run("DEL large").await, Frame::Integer(1));
+    });
+}
+
+#[test]
 fn trim_runs_after_an_error_that_redis_has_too() {
     run(async |worker, _, _| {
         send(worker, "SMEMBERS jobs\nDEL jobs\n").await;
