@@ -94,7 +94,7 @@ pub enum Body {
     Gateway(gateway::GatewayRequest),
     /// The reply to a `Gateway` request.
     GatewayReply(gateway::GatewayReply),
-    /// A notice that precedes a `ForwardPutReply`: a decided proposal has found the request's key locked.
+    /// A notice that precedes a `ForwardPutReply`: the proposer reaches a quorum, but the request must wait.
     Blocked,
     /// Commands for the receiver to route like a client's, since the sender cannot reach the key's proposer.
     /// Reply: `ForwardPutReply`.

@@ -56,7 +56,7 @@ pub(super) struct RegisterCall {
     is_proposed: bool,
     /// Whether its last proposal has withheld it, until replies are confirmed.
     pub is_withheld: bool,
-    /// When the requester last learned that the key is locked, or else when the call arrived.
+    /// When the requester last learned that the call is blocked, or else when the call arrived.
     reported_at: Tick,
     /// The reason for which the last attempt failed.
     failure: Option<Failure>,
@@ -305,6 +305,11 @@ impl RegisterCall {
         // The register has decided it, for all attempts.
         if failure == Objection::NoRoomForAnyAttempt.into() {
             return Next::Done(Err(failure));
+        }
+        // A read needs no space of its own. It has lacked the quorum that completes an unfinished proposal.
+        if failure == Failure::DiskFull && self.request.is_read() {
+            let needed = self.target.plan.needed();
+            return Next::Done(Err(Failure::Unavailable { needed, alive: needed.saturating_sub(1) }));
         }
         // The retry of a request whose reply is kept stays in doubt at its sender, who must still learn why
         // its timestamp was refused.

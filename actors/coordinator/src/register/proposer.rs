@@ -13,6 +13,7 @@
 //! rebuilt from a peer just before that peer voted.
 
 mod faults;
+mod large_proposals;
 mod setbacks;
 mod verdicts;
 
@@ -44,6 +45,7 @@ use anser_proto::client::Failure;
 use anser_proto::register::{RegisterAction, RegisterReply};
 use bytes::Bytes;
 use faults::BatchFaults;
+use large_proposals::Notices;
 
 /// Most requests in a batch. A register remembers twice as many, so that a repeated batch finds its results.
 const BATCH_MAX: usize = 64;
@@ -88,6 +90,7 @@ pub(super) struct Proposer {
     stage: Stage,
     parking: Parking,
     faults: BatchFaults,
+    notices: Notices,
     /// The flush and the sweep in the proposal that is being decided, and in the one that was just decided.
     proposed_upkeep: Option<Box<DueUpkeep>>,
     decided_upkeep: Option<Box<DueUpkeep>>,
@@ -118,6 +121,7 @@ impl Worker<RegisterCall> for Proposer {
             stage: Stage::Idle,
             parking: Parking::new(),
             faults: BatchFaults::default(),
+            notices: Notices::default(),
             proposed_upkeep: None,
             decided_upkeep: None,
             is_durable: false,
@@ -155,6 +159,7 @@ impl Worker<RegisterCall> for Proposer {
             .min(self.restart_at)
             .min(self.lags_at)
             .min(self.queue.expires_at())
+            .min(self.transfer_wakes_at())
             .min(self.parking.review_at())
     }
 
@@ -241,8 +246,9 @@ impl Proposer {
         if self.queue.expires_at() <= now {
             self.expire(now);
         }
+        self.send_due_notices(cx);
         // The batch is empty if its calls have expired, or if all calls are parked and may be due now.
-        if self.restart_at <= now || self.queue.batched().next().is_none() {
+        if self.restart_at <= now || (self.queue.batched().next().is_none() && !self.outlives_calls(now)) {
             self.restart(cx);
         } else if let Stage::Preparing(round) | Stage::Accepting(round, _) = &mut self.stage {
             round.send_due(&self.target, self.header, cx);
@@ -346,7 +352,9 @@ impl Proposer {
                 self.stage = Stage::Preparing(self.begin_round(ballot, gc_generation, action, send_at, cx));
             }
             // The replica has applied the batch. The verdicts are held back until a quorum has the new state.
-            (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing(_)) => {
+            (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing(basis)) => {
+                let has_reached_quorum = basis.expects_ownership;
+                self.allow_transfer(state.len(), has_reached_quorum, now);
                 // Even if this round fails, another proposer may find the state and decide it. The applied
                 // writes can thus no longer be reported as failed (I-33).
                 self.mark_proposed(|at| matches!(verdicts.get(at), Some(Verdict::Replied(_))));

@@ -31,11 +31,14 @@ pub(super) struct Round {
     pub began: Tick,
     /// The merged states of the voters.
     pub learned: Register,
+    /// Whether every quorum needs a replica that has refused the message for lack of space.
+    pub is_stopped_by_space: bool,
     message: ReplicaRequest,
     voters: Vec<NodeId>,
     /// The replicas that refused the last copy of the message.
     refused: Vec<NodeId>,
-    is_disk_full: bool,
+    /// The replicas that have refused any copy for lack of space.
+    full_disks: Vec<NodeId>,
     /// When the message goes to the replicas that refused it.
     retry_at: Option<Tick>,
     retries: u8,
@@ -55,7 +58,8 @@ impl Round {
             message,
             voters: Vec::new(),
             refused: Vec::new(),
-            is_disk_full: false,
+            is_stopped_by_space: false,
+            full_disks: Vec::new(),
             retry_at: None,
             retries: 0,
             send_at,
@@ -76,7 +80,7 @@ impl Round {
         }
         // A replica that has not voted by the time of a repetition may never do so.
         let is_overdue = is_to_all && self.sends > 0;
-        if target.lacks_room(cx.view) || (is_overdue && self.is_disk_full) {
+        if target.lacks_room(cx.view) || (is_overdue && !self.full_disks.is_empty()) {
             self.ask_for_reserve(cx.view);
         }
         if is_to_all {
@@ -117,8 +121,13 @@ impl Round {
     }
 
     /// Schedules a retry for a replica that refused.
-    pub fn on_refused(&mut self, node: NodeId, refusal: Refusal, now: Tick) {
-        self.is_disk_full |= refusal == Refusal::DiskFull;
+    pub fn on_refused(&mut self, node: NodeId, refusal: Refusal, target: &Target, cx: &Cx<'_>) {
+        let now = cx.now.tick;
+        if refusal == Refusal::DiskFull && !self.full_disks.contains(&node) {
+            self.full_disks.push(node);
+            let may_vote = |node: &NodeId| !self.full_disks.contains(node) && !cx.view.is_dead(node);
+            self.is_stopped_by_space = !target.is_quorum(cx.view, may_vote);
+        }
         if !self.refused.contains(&node) {
             self.refused.push(node);
         }
@@ -143,6 +152,6 @@ impl Round {
     pub fn shortfall(&self, target: &Target) -> Failure {
         let needed = target.plan.needed();
         let alive = count_u32(1 + self.voters.len()).min(needed.saturating_sub(1));
-        if self.is_disk_full { Failure::DiskFull } else { Failure::Unavailable { needed, alive } }
+        if self.full_disks.is_empty() { Failure::Unavailable { needed, alive } } else { Failure::DiskFull }
     }
 }

@@ -4,6 +4,7 @@
 //! dropped. The key's next such request carries it, or else the thread's task sends it.
 
 use super::delivery::StoreDelivery;
+use super::request::SLOW_REPLY_TIMEOUTS;
 use super::{Keyspace, Store};
 use crate::auth::Caller;
 use anser_model::state::register::{ASKING_MS_MAX, Request};
@@ -157,7 +158,10 @@ impl Store {
             }))
         };
         // It needs no admission, since the pops that wait for it may have all of that.
-        let delivery = StoreDelivery { is_write: true, ..StoreDelivery::read(caller, keyspace, None) };
+        let unadmitted = StoreDelivery::read(caller, keyspace, None);
+        // The replies that it confirms may be so large that a round outlasts the usual timeout.
+        let timeout = Some(self.config().request_timeout * SLOW_REPLY_TIMEOUTS);
+        let delivery = StoreDelivery { is_write: true, timeout, ..unadmitted };
         let result = self.run(delivery, request).await;
         if result.is_err_and(|error| !error.is_of_caller()) {
             self.0.confirmations.queue.borrow_mut().put_back(due, self.tick());

@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// A kept reply gets this multiple of the usual timeout after an attempt has run out of time. The reply may
 /// be large, and a round may need longer than the size of the request suggests.
-const SLOW_REPLY_TIMEOUTS: u32 = 4;
+pub(super) const SLOW_REPLY_TIMEOUTS: u32 = 4;
 const FORGOTTEN: &str = "the key no longer remembers requests of its age";
 /// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
 const BYTES_PER_PERMIT: usize = 8 << 10;

@@ -175,6 +175,11 @@ impl SendQueue {
         self.extract(|queued| matches(&queued.envelope))
     }
 
+    /// Whether a queued message matches.
+    pub fn contains(&self, matches: impl Fn(&Envelope) -> bool) -> bool {
+        self.lock().queued.iter().any(|queued| matches(&queued.envelope))
+    }
+
     /// The queued pages.
     pub fn pages(&self) -> Vec<MessageHeader> {
         let inner = self.lock();

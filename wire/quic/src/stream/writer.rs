@@ -6,6 +6,7 @@
 
 mod backlog;
 mod large;
+mod rounds;
 
 use crate::stream::content::FrameBytes;
 use crate::stream::queue::SendQueue;

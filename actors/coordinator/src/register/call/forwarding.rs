@@ -20,7 +20,7 @@ const RESERVE_PARTS: u64 = 4;
 /// The first wait before a running proposer gets a request again, unless it is known to be slower. The wait
 /// then doubles. A request is lost with its connection, while probes succeed on the next one.
 const RESEND_US_FIRST: u64 = 2_000_000;
-/// After a notice that the key is locked, the proposer gets neither a rival nor a repetition for this long.
+/// After a notice that a call is blocked, the proposer gets neither a rival nor a repetition for this long.
 /// It exceeds the longest pause between the proposals of parked calls.
 const POSTPONEMENT_US: u64 = 2_000_000;
 /// Shortest interval between the notices for one call. A busy key changes hands far more often.
@@ -76,7 +76,7 @@ impl RegisterCall {
         self.route(preference, cx)
     }
 
-    /// Tells the coordinator that has forwarded the call that a decided proposal has found its key locked.
+    /// Tells the coordinator that has forwarded the call that its key is locked or busy, despite a quorum.
     pub fn report_blocked(&mut self, cx: &mut Cx<'_>) {
         let is_due = self.reported_at.plus_ms(NOTICE_INTERVAL_MS) <= cx.now.tick;
         if is_due && self.requester.is_peer(cx.view) {
@@ -86,7 +86,7 @@ impl RegisterCall {
     }
 
     /// Postpones the failover, since the proposer has the request and reaches a quorum. A rival would find
-    /// the same lock, and delay its release.
+    /// the same lock or the same large state, and delay the key further.
     pub(super) fn on_blocked(&mut self, node: NodeId, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         if let Some(patience) = self.patience.as_mut().filter(|patience| patience.receiver() == node) {
             let postponed = cx.now.tick.plus_us(POSTPONEMENT_US.max(preference.patience_us(&node)));

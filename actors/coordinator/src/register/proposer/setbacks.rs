@@ -28,7 +28,7 @@ impl Proposer {
         if matches!(refusal, Refusal::StaleStep(_) | Refusal::StaleGcGeneration(_)) {
             self.back_off(cx);
         } else {
-            round.on_refused(node, refusal, cx.now.tick);
+            round.on_refused(node, refusal, &self.target, cx);
         }
     }
 

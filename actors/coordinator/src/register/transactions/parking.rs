@@ -209,6 +209,7 @@ impl Parking {
             let pause_ms = backoff(RETRY_MS_MAX, BACKLOG_RETRY_MS_MAX, self.backlog_retries);
             self.backlogged_until = cx.now.tick.plus_ms(pause_ms);
             self.backlog_retries = self.backlog_retries.saturating_add(1);
+            queue.waiting_mut().for_each(|call| call.report_blocked(cx));
         } else if queue.batched().any(|call| call.request.waits_for_flush()) {
             self.backlog_retries = 0;
         }

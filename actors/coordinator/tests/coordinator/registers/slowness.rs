@@ -187,3 +187,44 @@ fn proposer_outside_the_majority_data_centre_is_the_last_and_never_steps_aside()
     let sent = bank.rig.durable(&propose);
     assert_eq!(number(reply(&bank.finish(sent))), 1);
 }
+
+/// Writes a value whose round gets about 2 s, and lets its call end. Returns the unanswered proposals.
+fn slow_large_write(bank: &mut Bank) -> Vec<Envelope> {
+    let accepts = bank.start_until(write(vec![0; 512 << 10], Expiry::Never), "accept");
+    assert_eq!(outcome(&bank.rig.pass(ANSWER_US)), UNKNOWN);
+    bank.log.clear();
+    accepts
+}
+
+#[test]
+fn large_proposal_is_decided_after_its_calls_have_ended() {
+    let mut bank = owned();
+    let accepts = slow_large_write(&mut bank);
+    assert_eq!(bank.start(write("next", Expiry::Never)), [], "no second state is sent meanwhile");
+    assert!(matches!(reply(&bank.finish(accepts)), Reply::Written { .. }));
+    assert_eq!(bank.log[2..4], [(1, "confirm"), (1, "propose")]);
+    bank.assert_idle();
+}
+
+#[test]
+fn large_proposal_without_calls_is_abandoned_in_the_end() {
+    for unanswered in ["accept", "confirm"] {
+        let mut bank = owned();
+        let accepts = slow_large_write(&mut bank);
+        assert!(!bank.run(accepts, |(_, kind)| kind == unanswered).is_empty());
+        bank.rig.pass(2_100_000 - ANSWER_US);
+        bank.assert_idle();
+    }
+}
+
+#[test]
+fn forwarders_hear_of_a_large_round_only_from_a_proposer_that_has_reached_a_quorum() {
+    let notices = |sent: &[Envelope]| sent.iter().filter(|message| message.body == Body::Blocked).count();
+    // The round of a new proposer follows a `Prepare`, while an idle owner begins without one.
+    for (mut bank, expected) in [(Bank::new(), 4), (owned(), 0)] {
+        bank.start_until(write(vec![0; 512 << 10], Expiry::Never), "accept");
+        bank.start_from(coordinator_of(2), INCREMENT);
+        bank.start_from(coordinator_of(3), INCREMENT);
+        assert_eq!(notices(&bank.rig.pass(ANSWER_US)), expected);
+    }
+}

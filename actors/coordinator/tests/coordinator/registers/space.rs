@@ -139,3 +139,35 @@ fn retry_whose_reply_is_kept_learns_that_it_was_refused() {
     retry.request.extension.get_or_insert_default().keeping = Some(keeping);
     assert_eq!(outcome(&bank.run_request(retry)), Outcome::Failed(Objection::NoRoomForAnyAttempt.into()));
 }
+
+#[test]
+fn large_proposal_that_full_disks_refuse_ends_with_its_calls() {
+    let mut bank = with_low(&[2, 3]);
+    assert!(bank.run_command(write(vec![0; 512 << 10], Expiry::Never)).is_empty());
+    bank.rig.pass(ANSWER_US);
+    bank.assert_idle();
+}
+
+#[test]
+fn large_proposal_outlives_its_calls_while_a_quorum_has_room() {
+    let mut bank = with_low(&[2]);
+    let sent = bank.start(write(vec![0; 512 << 10], Expiry::Never));
+    let slow = bank.run(sent, |(node, _)| node == 3);
+    bank.rig.pass(ANSWER_US);
+    bank.finish(slow);
+    assert_eq!(bank.log.last(), Some(&(1, "confirm")));
+}
+
+#[test]
+fn read_whose_round_meets_completely_full_disks_is_unavailable() {
+    let mut bank = owned();
+    bank.rival_writes(&[1], INCREMENT);
+    // Before protocol 7, these refuse every proposal, like disks without a reserve.
+    bank.low = vec![2, 3];
+    let mut sent = bank.run_command(Command::Get);
+    for _ in 0..ANSWER_US / 5_000 {
+        sent.extend(bank.pass(5_000));
+    }
+    sent.retain(|message| message.to.role == Role::Session);
+    assert_eq!(outcome(&sent), Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 }));
+}

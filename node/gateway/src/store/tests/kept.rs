@@ -135,3 +135,13 @@ fn gateway_that_stops_confirms_without_a_pause() {
         assert_eq!(last.confirmations(), confirmation_of(take));
     });
 }
+
+#[test]
+fn confirmation_has_time_for_the_rounds_of_a_large_state() {
+    run(async |store, caller, fake, answer| {
+        execute(store, caller, TAKE).await.unwrap();
+        answer.set(|| None);
+        sleep(store.config().request_timeout * 4).await;
+        assert_eq!(attempts(fake).len(), 2, "the confirmation is still in flight");
+    });
+}

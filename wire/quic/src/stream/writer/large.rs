@@ -3,6 +3,7 @@
 //! Invariant: streams finish in order. Streams that share a slow link evenly all finish late, so that none
 //! meets its deadline. Deliberately absent: resuming a message on another connection.
 
+use super::rounds::RoundMessage;
 use super::{QueueWriter, is_late, oldest_first};
 use crate::stream::queue::MessageHeader;
 use anser_proto::frame::{self, FrameError};
@@ -30,6 +31,7 @@ struct Outgoing {
     unwritten: [Bytes; 3],
     /// `None` if only the requester can cancel the message.
     expires: Option<Tick>,
+    round: Option<RoundMessage>,
 }
 
 /// The reason for a wakeup.
@@ -123,6 +125,10 @@ impl<'a> StreamWriter<'a> {
         while !state.is_stopped() {
             queue.take(0, &mut batch);
             let Some(envelope) = batch.pop() else { return };
+            let round = RoundMessage::of(&envelope);
+            if round.as_ref().is_some_and(|round| self.is_redundant(round)) {
+                continue;
+            }
             let now = handler.now();
             let unwritten = match self.encode(&envelope, now) {
                 Ok(frame) => frame,
@@ -131,6 +137,9 @@ impl<'a> StreamWriter<'a> {
                     continue;
                 }
             };
+            if let Some(round) = &round {
+                self.cancel_superseded(round);
+            }
             oldest_first(&stream);
             handler.wrote(1, unwritten.iter().map(Bytes::len).sum());
             if self.open.is_empty() {
@@ -138,7 +147,25 @@ impl<'a> StreamWriter<'a> {
             }
             let header = MessageHeader::of(&envelope);
             let expires = self.expiry(&envelope);
-            return self.open.push_back(Outgoing { header, stream, unwritten, expires });
+            return self.open.push_back(Outgoing { header, stream, unwritten, expires, round });
+        }
+    }
+
+    /// Whether a copy of the message is still in transit, or a queued one supersedes it.
+    fn is_redundant(&self, round: &RoundMessage) -> bool {
+        let supersedes = |queued: &Envelope| RoundMessage::of(queued).is_some_and(|it| it.supersedes(round));
+        self.open.iter().any(|outgoing| outgoing.round.as_ref() == Some(round))
+            || self.writer.queue.contains(supersedes)
+    }
+
+    /// Cancels the proposals that `later` supersedes. The oldest stream continues, or a replica behind a slow
+    /// link would get no proposal of a busy key.
+    fn cancel_superseded(&mut self, later: &RoundMessage) {
+        for index in (1..self.open.len()).rev() {
+            let round = self.open.get(index).and_then(|outgoing| outgoing.round.as_ref());
+            if round.is_some_and(|round| later.supersedes(round)) {
+                self.close(index);
+            }
         }
     }
 

@@ -5,9 +5,11 @@ use super::network::{Delivery, Faults};
 use super::{Process, Simulation, advance, ms, simulate};
 use crate::tests::harness::{now, put, value_of};
 use crate::{CallError, ClientConnection, ClientEndpoint};
-use anser_model::{Key, KeyspaceId};
+use anser_model::state::register::Ballot;
+use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::frame::FRAME_BYTES_MAX;
-use anser_proto::replicate::{PageEntry, PageKey, ReplicaReply};
+use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
+use anser_proto::replicate::{KeyLocation, PageEntry, PageKey, ReplicaReply, ReplicaRequest};
 use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, Role};
 use std::time::Duration;
@@ -58,6 +60,14 @@ fn page(a: &Process, b: &Process, seq: u64, bytes: usize) -> Envelope {
     let place = PageKey { keyspace: KeyspaceId(1), key: Key::new(&b"k"[..]).unwrap() };
     let entries = vec![PageEntry { place, state: vec![7; bytes].into() }];
     Envelope { body: Body::Replicated(ReplicaReply::Range { entries, more: None }), ..write(a, b, seq, 0) }
+}
+
+fn proposal(a: &Process, b: &Process, seq: u64, key: &'static str, bytes: usize) -> Envelope {
+    let place =
+        KeyLocation { keyspace: KeyspaceId(1), partition: PartitionId(2), gc_generation: GcGeneration(3) };
+    let action = RegisterAction::Accept { state: vec![7; bytes].into() };
+    let request = RegisterRequest { place, key: Key::new(key).unwrap(), action };
+    Envelope { body: Body::Replicate(ReplicaRequest::Register(Box::new(request))), ..a.request(b.id, seq, 0) }
 }
 
 /// The operations of the matching replies, in order of arrival.
@@ -192,6 +202,56 @@ fn overloaded_link_still_delivers_complete_writes() {
         }
         assert!(b.taken().len() >= 35, "{} arrived, and the link has capacity for 50", b.taken().len());
     });
+}
+
+#[test]
+fn proposal_is_repeated_only_after_its_first_copy_has_arrived() {
+    simulate(11, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
+        for _ in 0..3 {
+            a.handle.send(vec![proposal(&a, &b, 1, "k", 4 * RATE)]);
+            advance(secs(1)).await;
+        }
+        advance(secs(15)).await;
+        assert_eq!(b.taken(), [1]);
+        a.handle.send(vec![proposal(&a, &b, 1, "k", 4 * RATE)]);
+        within(secs(8), "the repetition", || b.taken() == [1, 1]).await;
+    });
+}
+
+#[test]
+fn large_vote_is_not_repeated_while_it_is_in_transit() {
+    simulate(12, Faults::NONE, async |sim| {
+        let (a, b) = slow_pair(&sim).await;
+        let vote = |seq| {
+            let newer = Some(vec![7; 2 * RATE].into());
+            let reply = RegisterReply::Voted { promised: Ballot::default(), newer };
+            Envelope { body: Body::Replicated(ReplicaReply::Register(reply)), ..a.request(b.id, seq, 0) }
+        };
+        a.handle.send(vec![vote(1), vote(1), vote(2), vote(3)]);
+        advance(secs(15)).await;
+        assert_eq!(received(&b, |_| true), [1, 2, 3]);
+    });
+}
+
+#[test]
+fn slow_replica_gets_the_proposal_in_transit_and_the_latest_of_each_key() {
+    // With a pause, a superseded proposal has a stream already. Without one, it is still queued.
+    for pause in [ms(100), Duration::ZERO] {
+        simulate(13, Faults::NONE, async |sim| {
+            let (a, b) = slow_pair(&sim).await;
+            a.handle.send(vec![proposal(&a, &b, 1, "busy", 2 * RATE)]);
+            advance(ms(100)).await;
+            for (seq, key) in [(2, "busy"), (3, "other"), (4, "busy"), (5, "busy")] {
+                a.handle.send(vec![proposal(&a, &b, seq, key, 2 * RATE)]);
+                if !pause.is_zero() {
+                    advance(pause).await;
+                }
+            }
+            advance(secs(20)).await;
+            assert_eq!(b.taken(), [1, 3, 5]);
+        });
+    }
 }
 
 #[test]
