@@ -2,7 +2,7 @@
 
 import shutil
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import NamedTuple
 
@@ -197,13 +197,16 @@ def slow_disk(scene: Scene) -> Task:
         machine.host.delay_syncs(0)
 
 
-def fill_disks(scene: Scene, machines: list[Machine], free_bytes: int, seconds: float) -> Task:
+def fill_disks(
+    scene: Scene, machines: list[Machine], free_bytes: int, seconds: float, extension: Iterable[float] = ()
+) -> Task:
     names = ", ".join(machine.name for machine in machines)
     with scene.event(f"{names}, {free_bytes >> 20} MiB free, for {seconds} s"):
         for machine in machines:
             machine.disk.fill(free_bytes)
             machine.is_disk_full = machine.is_disk_full or free_bytes == 0
         yield seconds
+        yield from extension
         for machine in machines:
             if not machine.is_terminated:
                 machine.disk.free()
@@ -216,8 +219,9 @@ def nearly_full_disk(scene: Scene) -> Task:
     return fill_disks(scene, [scene.machine()], BELOW_RESERVE_BYTES, scene.duration())
 
 
-def nearly_full_majority(scene: Scene) -> Task:
-    return fill_disks(scene, scene.majority(), BELOW_RESERVE_BYTES, scene.duration(MAJORITY_OUTAGE_S))
+def nearly_full_majority(scene: Scene, extension: Iterable[float] = ()) -> Task:
+    machines = scene.majority()
+    return fill_disks(scene, machines, BELOW_RESERVE_BYTES, scene.duration(MAJORITY_OUTAGE_S), extension)
 
 
 def full_disk(scene: Scene) -> Task:

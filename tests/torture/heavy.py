@@ -12,7 +12,8 @@ from functools import partial
 
 import storms
 from answers import is_out_of_space
-from faults import FAILING_START_S, nearly_full_majority
+from cluster import Task
+from faults import nearly_full_majority
 from history import LINEARIZABLE, Failure, Key, now, say
 from residents import Consumer, Crew, Producer, Queue, Resident, Uploader, Writer
 from scene import Scene
@@ -42,6 +43,7 @@ SURGE_AFTER_S = (3, 25)
 CALM_S = 10
 # The time that the nodes may take to notice nearly full disks.
 DETECTION_S = 5
+SHORTAGE_S_MAX = 60
 # A voter may accept a push from its reserve, if the proposal cannot be decided otherwise.
 OUT_OF_SPACE_SHARE_MIN = 0.9
 BUSY_CREW = Crew(["redis"] * 20, ["redis"] * 48 + ["sdk"] * 2, job_s=0.15)
@@ -110,7 +112,7 @@ def shortage_problem(keys: list[Key], started: float, ended: float) -> str | Non
     """In this time, no majority had disk space. Pushes must fail for that reason, and pops must continue."""
     delivered = 0
     for key in keys:
-        operations = [one for one in key.operations if started <= one.started and one.ended <= ended]
+        operations = [one for one in list(key.operations) if started <= one.started and one.ended <= ended]
         # A busy machine can cause other refusals.
         pushes = [
             one for one in operations if one.action == "add" and (is_out_of_space(one) or not one.is_refused)
@@ -121,20 +123,29 @@ def shortage_problem(keys: list[Key], started: float, ended: float) -> str | Non
         if not refused or refused < OUT_OF_SPACE_SHARE_MIN * len(pushes) or not pops:
             summary = f"{refused} of {len(pushes)} pushes got OOM, and {len(pops)} pops succeeded"
             return f"on nearly full disks, {summary}\n{key.excerpt()}"
+    if not delivered:
+        return "on nearly full disks, no queue has delivered a job"
     say(f"on nearly full disks, the queues have refused pushes, and delivered {delivered} jobs")
-    return None if delivered else "on nearly full disks, no queue has delivered a job"
+    return None
+
+
+def await_shortage_results(scene: Scene, keys: Keys) -> Task:
+    """Extends the fault until every queue has shown its results. One with large jobs has slow rounds."""
+    [event] = [one for one in scene.cluster.events if one.name == scene.name]
+    queues = [key for key in keys.all if key.workload == "jobs"]
+    while problem := shortage_problem(queues, event.started + DETECTION_S, now()):
+        if now() > event.started + SHORTAGE_S_MAX:
+            raise Failure(problem)
+        yield 1
 
 
 def run_shortage(trial: Trial, strain: Strain, seed: int) -> None:
     scene = Scene("nearly_full_majority", trial.cluster, random.Random(f"shortage {seed}"))
     with trial.episode() as keys, heavy_load(trial, strain, keys, has_surge=False):
         trial.scheduler.sleep(CALM_S)
-        trial.scheduler.complete("the fault", [nearly_full_majority(scene)], HEALS_WITHIN_S)
+        fault = nearly_full_majority(scene, await_shortage_results(scene, keys))
+        trial.scheduler.complete("the fault", [fault], HEALS_WITHIN_S)
         trial.heal()
-    [event] = [one for one in trial.cluster.events if one.name == scene.name]
-    queues = [key for key in keys.all if key.workload == "jobs"]
-    if problem := shortage_problem(queues, event.started + DETECTION_S, event.ended - FAILING_START_S):
-        raise Failure(problem)
 
 
 def run(trial: Trial, strain: Strain, weights: Mapping[str, int], seed: int, seconds: float) -> None:
