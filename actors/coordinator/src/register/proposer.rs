@@ -51,6 +51,8 @@ use large_proposals::Notices;
 const BATCH_MAX: usize = 64;
 /// After this attempt, the proposer continues under a new operation number.
 const ATTEMPT_LAST: Attempt = Attempt(200);
+/// A round that a rival's proposal has overtaken counts with at most this duration.
+const OVERTAKEN_US_MAX: u64 = 1_000_000;
 
 #[derive(Debug)]
 enum Stage {
@@ -405,6 +407,7 @@ impl Proposer {
 
     fn on_vote(&mut self, node: NodeId, promised: Ballot, state: Option<Bytes>, cx: &mut Cx<'_>) {
         let (Stage::Preparing(round) | Stage::Accepting(round, _)) = &mut self.stage else { return };
+        let has_rival_proposal = state.is_some();
         let Ok(state) = state.as_ref().map(KeyState::decode_shared).transpose() else { return };
         let state = state.map(KeyState::into_register).unwrap_or_default();
         let elapsed_us = cx.now.tick.since_us(round.began);
@@ -423,7 +426,8 @@ impl Proposer {
         learned.merge(&Register::promise(promised));
         // Only the first rejection starts the backoff, or each further one would postpone the restart.
         if self.restart_at == NEVER {
-            self.round_us = elapsed_us;
+            // A rival whose proposal has arrived needs no time for a transfer like this round's.
+            self.round_us = if has_rival_proposal { elapsed_us.min(OVERTAKEN_US_MAX) } else { elapsed_us };
             self.restart_at = self.on_rejected(cx);
         }
     }

@@ -60,7 +60,8 @@ impl Validated {
             return Err(Objection::TooManyCommands.into());
         }
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        let form = if from == Role::Replica { RequestForm::GcRead } else { RequestForm::Execute };
+        let is_gc_read = from == Role::Replica && execute.request.is_read();
+        let form = if is_gc_read { RequestForm::GcRead } else { RequestForm::Execute };
         Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }
             .within_limits(view)
     }

@@ -6,9 +6,10 @@ use crate::requester::Requester;
 use crate::shard::Shard;
 use alloc::boxed::Box;
 use alloc::vec;
+use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
 use anser_model::operation::{Command, KeyCommand};
-use anser_model::state::register::Request;
+use anser_model::state::register::{Register, Request};
 use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId};
 use anser_proto::register::ExecuteRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
@@ -27,17 +28,27 @@ pub(super) fn of(
     if state.needs_purge() {
         return Some(Box::new(ExecuteRequest::purge(keyspace, key.clone())));
     }
-    let has_pages = state.register()?.backing().is_some();
-    let read = if has_pages { Command::Key(KeyCommand::Kind) } else { Command::Get };
-    // A read is not recorded, so it needs no identity.
-    let rid = RequestId { writer: 0, seq: 0 };
+    let request = register_request(state.register()?);
     Some(Box::new(ExecuteRequest {
         keyspace,
         key: key.clone(),
-        request: Request { rid, issued: Hlc::default(), retry: false, commands: vec![read], extension: None },
+        request,
         read_level: None,
         write_level: None,
     }))
+}
+
+fn register_request(register: &Register) -> Request {
+    // Any proposal ends overdue replies, so this request goes to the key's usual proposer. A read would be
+    // proposed here, and void the rounds in which the receivers are asking.
+    let has_replies = register.accepted().is_some_and(|proposal| proposal.kept_replies() > 0);
+    if has_replies && register.pending().is_none() {
+        return Request::confirming(Vec::new());
+    }
+    let read = if register.backing().is_some() { Command::Key(KeyCommand::Kind) } else { Command::Get };
+    // A read is not recorded, so it needs no identity.
+    let rid = RequestId { writer: 0, seq: 0 };
+    Request { rid, issued: Hlc::default(), retry: false, commands: vec![read], extension: None }
 }
 
 /// Sends the request to this node's coordinator.

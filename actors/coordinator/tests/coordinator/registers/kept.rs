@@ -93,3 +93,13 @@ fn withheld_call_is_proposed_again_since_another_proposer_may_have_made_room() {
     bank.registers.get_mut(&1).unwrap().propose(&proposer, None, &[confirmation.request]);
     assert_eq!(reply(&bank.pass(500_000)), Reply::Nil);
 }
+
+#[test]
+fn request_of_tombstone_gc_for_kept_replies_goes_to_the_usual_proposer() {
+    let mut bank = Bank::with_proposers(3, [2, 1, 3]);
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SEVEN)));
+    let request = ExecuteRequest { request: Request::confirming(Vec::new()), ..bank.request(Command::Get) };
+    let shard = Address { node: node(1), role: Role::Replica, slot: 0 };
+    let sent = bank.rig.ask(shard, Body::ForwardExecute(Box::new(request)));
+    assert_eq!(labels(&sent), [(2, super::forwarding::FORWARD)]);
+}

@@ -228,3 +228,16 @@ fn forwarders_hear_of_a_large_round_only_from_a_proposer_that_has_reached_a_quor
         assert_eq!(notices(&bank.rig.pass(ANSWER_US)), expected);
     }
 }
+
+#[test]
+fn long_round_that_a_rival_has_overtaken_is_followed_by_a_short_backoff() {
+    let mut bank = owned();
+    let request = Body::Client(ClientRequest::Execute(Box::new(bank.request(INCREMENT))));
+    let sent =
+        bank.rig.ask_within(30_000_000, Address { node: node(1), role: Role::Session, slot: 0 }, request);
+    let accepts = bank.run(sent, |(_, kind)| kind == "accept");
+    bank.rig.pass(6_000_000);
+    bank.rival_writes(&[2, 3], INCREMENT);
+    assert!(bank.finish(accepts).is_empty());
+    assert_eq!(number(reply(&bank.pass(1_200_000))), 3);
+}

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::shard::fence::Fence;
+use anser_model::state::register::Keeping;
 use anser_proto::sync::SyncRequest;
 
 /// A floor above every timestamp of these tests.
@@ -49,6 +50,27 @@ fn only_the_selected_clean_tombstone_below_the_floor_is_erased() {
     }
 }
 
+/// The message that a run of tombstone GC sends for a register.
+fn message_of_run(register: &Register) -> Envelope {
+    let mut bench = holding(register, FLOOR_MS);
+    let syncer = Address { node: member(1).node, role: Role::Syncer, slot: 0 };
+    bench.step(Event::Message(Envelope {
+        from: syncer,
+        to: Address { role: Role::Replica, ..syncer },
+        op: OpId { generation: 4, seq: 99 },
+        ring_version: bench.ring.ring_version,
+        deadline: FAR_DEADLINE,
+        body: Body::Sync(SyncRequest::ReplicateTombstones { floor: Hlc::from_ms(FLOOR_MS) }),
+    }));
+    // The shard reads the key from itself: a request and its reply.
+    for _ in 0..2 {
+        let message = bench.sent.remove(0);
+        bench.step(Event::Message(message));
+    }
+    let [message] = &bench.sent[..] else { panic!("{:?}", bench.sent) };
+    message.clone()
+}
+
 #[test]
 fn other_dead_registers_are_decided_by_a_read() {
     let tombstone = proposal(ballot(1), delete(1));
@@ -61,29 +83,23 @@ fn other_dead_registers_are_decided_by_a_read() {
         (proposal(ballot(1), expired), true),
         (tombstone, false),
     ] {
-        let mut bench = holding(&register, FLOOR_MS);
-        let syncer = Address { node: member(1).node, role: Role::Syncer, slot: 0 };
-        bench.step(Event::Message(Envelope {
-            from: syncer,
-            to: Address { role: Role::Replica, ..syncer },
-            op: OpId { generation: 4, seq: 99 },
-            ring_version: bench.ring.ring_version,
-            deadline: FAR_DEADLINE,
-            body: Body::Sync(SyncRequest::ReplicateTombstones { floor: Hlc::from_ms(FLOOR_MS) }),
-        }));
-        // The shard reads the key from itself: a request and its reply.
-        for _ in 0..2 {
-            let message = bench.sent.remove(0);
-            bench.step(Event::Message(message));
-        }
-        let [Envelope { to, body, .. }] = &bench.sent[..] else { panic!("{:?}", bench.sent) };
+        let Envelope { to, body, .. } = message_of_run(&register);
         if needs_read {
-            assert_eq!(*to, Address { role: Role::Coordinator, ..syncer });
+            assert_eq!(to, Address { node: member(1).node, role: Role::Coordinator, slot: 0 });
             assert!(matches!(body, Body::ForwardExecute(it) if it.request.commands == [Command::Get]));
         } else {
             assert!(matches!(body, Body::Replicate(ReplicaRequest::StoreState { .. })), "{body:?}");
         }
     }
+}
+
+#[test]
+fn register_with_an_old_kept_reply_needs_a_proposal_of_any_node() {
+    let mut take = request(1, Command::String(operation::StringCommand::GetAndDelete));
+    let keeping = Keeping { first: take.issued, until: Hlc::from_ms(WALL_MS + 3_600_000) };
+    take.extension.get_or_insert_default().keeping = Some(keeping);
+    let body = message_of_run(&proposal(ballot(1), take)).body;
+    assert!(matches!(&body, Body::ForwardExecute(it) if it.request.only_confirms()), "{body:?}");
 }
 
 #[test]
