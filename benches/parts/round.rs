@@ -11,7 +11,7 @@ use anser_machine::{
 use anser_model::ring::{DcName, Record};
 use anser_model::{InstanceId, KeyspaceName, Level, NodeId, RequestId, RingVersion, minter_order};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, GetRequest, Outcome, PutRequest};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use anser_replica::{EngineLimits, Replica, ReplicaConfig, ShardLimits};
 use criterion::{Criterion, Throughput};

@@ -18,7 +18,7 @@ use anser_model::{
     KeyspaceName, Level, Member, NodeId, RequestId, RingVersion, VersionBody,
 };
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
-use anser_proto::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
+use anser_proto::quorum::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_replica::{Replica, ReplicaConfig, ShardLimits};

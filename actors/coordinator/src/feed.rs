@@ -16,7 +16,7 @@ mod write_back;
 
 use alloc::boxed::Box;
 use anser_proto::client::Outcome;
-use anser_proto::feed_read::FeedReply;
+use anser_proto::feed::read::FeedReply;
 
 pub(crate) fn outcome(reply: FeedReply) -> Outcome {
     Outcome::Feed(Box::new(reply))

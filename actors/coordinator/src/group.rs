@@ -149,9 +149,9 @@ mod tests {
     use super::*;
     use anser_model::{GcGeneration, Hlc, NodeId, RequestId, RingVersion};
     use anser_proto::client::{ContextArg, GetRequest, PutRequest};
-    use anser_proto::register::ExecuteRequest;
+    use anser_proto::consensus::register::ExecuteRequest;
     use anser_proto::replicate::ReplicaReply;
-    use anser_proto::update::{EarlyRead, ForwardUpdate};
+    use anser_proto::types::update::{EarlyRead, ForwardUpdate};
     use anser_proto::{Address, OpId, Refusal, Role, Tick};
 
     fn groups() -> impl Iterator<Item = CoordinatorPool> {

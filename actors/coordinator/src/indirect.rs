@@ -3,8 +3,8 @@
 //! Invariant: a message passes one relay, and only between members. A hop of a request has an operation
 //! number of its own, so that a refusal of it is ignored.
 
-use crate::operation::Cx;
-use crate::view::{Attempt, RequestHeader};
+use crate::quorum::operation::Cx;
+use crate::quorum::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use anser_model::NodeId;
 use anser_proto::indirect::{Content, Indirect};

@@ -4,8 +4,8 @@
 //! flush renews the paths that are in use.
 
 use alloc::collections::BTreeMap;
-use anser_model::operation::{Entry, Value};
-use anser_model::pages::{Page, PageId, PageMap, PageRef};
+use anser_model::types::operation::{Entry, Value};
+use anser_model::types::pages::{Page, PageId, PageMap, PageRef};
 use anser_model::{Key, KeyspaceId};
 use bytes::Bytes;
 
@@ -85,7 +85,7 @@ pub(crate) fn verified(wanted: PageRef, entry: &Entry) -> Option<Page> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::pages::FlushId;
+    use anser_model::types::pages::FlushId;
 
     #[test]
     fn oldest_pages_are_evicted_and_leave_nothing_behind() {

@@ -13,14 +13,14 @@ use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, HeldHealing, HeldRemoval, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
-use anser_proto::cut::CutReport;
 use anser_proto::damage::{DamageReport, HoleWait};
-use anser_proto::gossip::PeerState;
-use anser_proto::join::JoinStatus;
+use anser_proto::quorum::cut::CutReport;
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::join::JoinStatus;
+use anser_proto::quorum::sync::MemberCondition;
 use anser_proto::risk::{
     CertificateRisks, CorruptionReport, ExpiringClient, LostPage, RiskReport, ScrubStatus,
 };
-use anser_proto::sync::MemberCondition;
 use anser_proto::{Envelope, Tick, Version};
 use core::net::SocketAddr;
 

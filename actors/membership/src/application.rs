@@ -14,8 +14,8 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::Fact;
 use anser_model::NodeId;
-use anser_proto::gossip::Gossip;
-use anser_proto::join::{JoinRequest, JoinStatus};
+use anser_proto::quorum::gossip::Gossip;
+use anser_proto::quorum::join::{JoinRequest, JoinStatus};
 use anser_proto::{Capability, Tick};
 use withdrawal::Withdrawal;
 

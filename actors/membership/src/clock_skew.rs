@@ -17,7 +17,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{CLOCK_JUMP_MS, ClockCorrection, ClockOffsets, Fact, Now};
 use anser_model::NodeId;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 use anser_proto::{OpId, Tick, Version};
 
 /// A clock is skewed if it differs from the majority by more than this.

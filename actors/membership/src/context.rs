@@ -6,7 +6,7 @@ use anser_machine::{ClockCorrection, DiskRequest, Fact, Now, Outbox, Random, Slo
 use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::admin::AdminReply;
-use anser_proto::gossip::{DirectoryMark, Gossip};
+use anser_proto::quorum::gossip::{DirectoryMark, Gossip};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;
 

@@ -12,7 +12,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::ring::{Record, RosterEntry};
 use anser_model::{ClusterId, NodeId, RingVersion};
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 use anser_proto::{Body, Version};
 use core::net::SocketAddr;
 

@@ -7,7 +7,7 @@
 use alloc::vec::Vec;
 use anser_model::ring::Record;
 use anser_model::{DirectoryId, NodeId};
-use anser_proto::gossip::RingBallot;
+use anser_proto::quorum::gossip::RingBallot;
 use bytes::Bytes;
 use core::net::SocketAddr;
 use serde::de::DeserializeOwned;

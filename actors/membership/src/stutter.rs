@@ -13,7 +13,7 @@ use alloc::sync::Arc;
 use anser_machine::Fact;
 use anser_model::NodeId;
 use anser_proto::Tick;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 
 /// A timer that fires this late shows a pause. Shorter delays are usual on a busy machine.
 const PAUSE_US_MIN: u64 = 40_000;

@@ -23,7 +23,7 @@ use alloc::vec::Vec;
 use anser_machine::Peers;
 use anser_model::NodeId;
 use anser_proto::Tick;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use core::net::SocketAddr;
 use detector::{Detector, ProbeRound};
 use incarnation::Incarnation;

@@ -31,10 +31,10 @@ use anser_model::ring::{
     HeldHealing, HeldRemoval, MaintenanceWindow, MemberState, Move, MoveProgress, Record, RosterEntry,
 };
 use anser_model::{Member, NodeId, RingVersion};
-use anser_proto::gossip::Gossip;
-use anser_proto::join::JoinRequest;
+use anser_proto::quorum::gossip::Gossip;
+use anser_proto::quorum::join::JoinRequest;
+use anser_proto::quorum::sync::MemberCondition;
 use anser_proto::risk::{ComingRemoval, RiskReport};
-use anser_proto::sync::MemberCondition;
 use anser_proto::{Capability, Tick, Version};
 use confirmations::PendingConfirmations;
 use cooldown::Cooldown;

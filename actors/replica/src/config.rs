@@ -1,7 +1,7 @@
 //! The identity and resource limits of a shard.
 
 use anser_machine::Separation;
-use anser_model::pages::PageSizes;
+use anser_model::types::pages::PageSizes;
 use anser_model::{InstanceId, Member, PartitionId};
 use core::num::NonZeroU64;
 

@@ -27,7 +27,12 @@
 extern crate alloc;
 
 mod config;
+mod consensus;
+mod damage;
+mod feed;
 mod ids;
+mod queries;
+mod quorum;
 mod recovery;
 mod replica;
 mod request;
@@ -38,6 +43,7 @@ mod span;
 mod tests;
 mod tombstone_gc;
 mod transfer;
+mod types;
 
 pub use anser_storage::EngineLimits;
 pub use config::{ReplicaConfig, ShardLimits};

@@ -2,16 +2,14 @@
 //!
 //! At startup the shard loads its replica status, loads its SSTables and replays the commit log. It serves
 //! once the node has confirmed that the data directory is not stale. Corruption in an SSTable opens
-//! [`holes`], and so do [`lost_records`].
+//! [holes](crate::damage::holes), and so do [lost records](crate::damage::lost_records).
 //!
 //! Deliberately absent: rebuilding lost replicas, which is a transfer.
 
-mod discarded;
-mod extents;
-mod holes;
-mod lost_records;
-mod suspects;
-
+use crate::damage::discarded::DiscardedTables;
+use crate::damage::holes::{self, LostPart, on_corruption};
+use crate::damage::lost_records::LostRecords;
+use crate::damage::suspects::Suspects;
 use crate::shard::{ReplicaStatus, Shard, ShardNotice, ShardPhase};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -25,11 +23,6 @@ use anser_proto::replicate::KeySet;
 use anser_storage::record::LossRecord;
 use anser_storage::{DamageExtent, StoreKey};
 use bytes::Bytes;
-use discarded::DiscardedTables;
-use holes::LostPart;
-pub(crate) use holes::{on_compacted, on_corruption, on_key_hashes, on_repaired};
-use lost_records::LostRecords;
-use suspects::Suspects;
 
 /// The recovery state of a shard.
 #[derive(Debug, Default)]

@@ -1,6 +1,7 @@
 //! The replica machine: routes each event to the part that handles it.
 
 use crate::config::ReplicaConfig;
+use crate::damage::holes;
 use crate::ids::OpTag;
 use crate::recovery::{self, Recovery};
 use crate::request::{self, ShardRequests};
@@ -16,9 +17,9 @@ use anser_machine::{
 };
 use anser_model::merkle::{MerkleTree, TreeId};
 use anser_model::{InstanceId, KeyspaceId, PartitionId};
-use anser_proto::pin::PinToken;
+use anser_proto::queries::pin::PinToken;
+use anser_proto::quorum::sync::{SyncReply, SyncRequest};
 use anser_proto::replicate::{KeySet, KeySpan, ReplicaRequest};
-use anser_proto::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Capability, Envelope, Refusal, Role, Tick};
 use bytes::Bytes;
 
@@ -182,10 +183,8 @@ impl Replica {
         match feedback {
             Feedback::Durable { through } => shard.on_durable(now, through, out),
             Feedback::Flushed { tables, through } => recovery.on_flushed(shard, tables, through, out),
-            Feedback::TablesReplaced { removed, added } => {
-                recovery::on_compacted(shard, &removed, added, out)
-            }
-            Feedback::GroupRepaired { repair, tables } => recovery::on_repaired(shard, &repair, tables, out),
+            Feedback::TablesReplaced { removed, added } => holes::on_compacted(shard, &removed, added, out),
+            Feedback::GroupRepaired { repair, tables } => holes::on_repaired(shard, &repair, tables, out),
             Feedback::ReadOnly => {
                 shard.on_read_only(out);
                 requests.polls.retry(shard, now, out);
@@ -243,7 +242,7 @@ impl Replica {
         hashes: BTreeMap<u32, Vec<u64>>,
         out: &mut Outbox,
     ) {
-        recovery::on_key_hashes(&mut self.shard, ticket, hashes, out);
+        holes::on_key_hashes(&mut self.shard, ticket, hashes, out);
         self.recovery.serve_if_ready(&mut self.shard, out);
         for parked in core::mem::take(&mut self.recovery.parked_reads) {
             self.on_fetched(now, parked, Vec::new(), out);

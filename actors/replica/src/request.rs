@@ -11,49 +11,32 @@
 //! Snapshots create and read [`pins`]. While they hold a keyspace, its writes wait in [`held`].
 //! Change feeds send [`polls`], and read [`changes`] with listings and [`lookups`].
 
-mod admission;
-mod changes;
-mod execution;
-mod fetches;
-mod footprint;
-mod held;
-mod hints;
-mod listing;
-mod lookups;
-mod merge;
-mod merkle_nodes;
-mod mint;
-mod operation;
 mod page;
-mod peer_reads;
-mod pins;
-mod polls;
-mod register;
 mod routing;
 mod scans;
-mod throttle;
-mod update;
 
-use crate::recovery::on_corruption;
+use crate::consensus;
+use crate::damage::holes::on_corruption;
+use crate::feed::lookups::BatchedLookups;
+use crate::feed::polls::ShardPolls;
+use crate::queries::held::HeldOperations;
+use crate::quorum::fetches::Fetches;
+pub(crate) use crate::quorum::hints::Hints;
+use crate::quorum::operation::OperationError;
+pub(crate) use crate::quorum::operation::{KeyAction, KeyOperation};
+use crate::quorum::peer_reads::PeerReads;
+use crate::quorum::{admission, merkle_nodes};
 use crate::requester::Requester;
 use crate::shard::{Shard, ShardNotice, StoredState};
 use alloc::vec::Vec;
 use anser_machine::{Count, Damage, FetchId, Now, Outbox, PinEnd};
-use anser_proto::register::RegisterAction;
+use anser_proto::consensus::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal, Role};
 use anser_storage::{Lookup, PendingLookup, StoreKey, Stored};
 use bytes::Bytes;
-use fetches::Fetches;
-use held::HeldOperations;
-pub(crate) use hints::Hints;
-use lookups::BatchedLookups;
-use operation::OperationError;
-pub(crate) use operation::{KeyAction, KeyOperation};
 pub(crate) use page::partition_end;
 use page::{PageFilter, PageRequest};
-use peer_reads::PeerReads;
-use polls::ShardPolls;
 pub(crate) use scans::Scans;
 
 /// The requests in progress.
@@ -162,7 +145,7 @@ impl ShardRequests {
             ReplicaRequest::PurgeState { place, key, state } => (place, key, KeyAction::Erase(state)),
             ReplicaRequest::Register(request) => match request.action {
                 RegisterAction::Confirm { owner } => {
-                    return register::confirm(shard, &requester, &request, owner, out);
+                    return consensus::confirm(shard, &requester, &request, owner, out);
                 }
                 RegisterAction::Propose { .. }
                 | RegisterAction::Read

@@ -9,22 +9,20 @@
 
 mod acks;
 pub(crate) mod assignment;
-mod bad_blocks;
+pub(crate) mod damage;
 pub(crate) mod disk_space;
 mod drops;
 mod early_flush;
 mod expiry;
-mod feeds;
+pub(crate) mod feed;
 pub(crate) mod fence;
 pub(crate) mod hashes;
 mod log_tail;
-mod loss;
 pub(crate) mod pending;
-mod pins;
+pub(crate) mod queries;
 mod reports;
 mod status;
 pub(crate) mod tombstones;
-mod waiters;
 
 use crate::config::ReplicaConfig;
 use crate::ids::Ids;
@@ -42,19 +40,19 @@ use anser_proto::replicate::{KeySpan, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use anser_storage::{Engine, StoreKey, Stored, record};
 use assignment::ShardAssignment;
-use bad_blocks::BadBlocks;
 use bytes::Bytes;
+use damage::bad_blocks::BadBlocks;
 use disk_space::{ShardSpace, SpaceEffect};
 use early_flush::EarlyFlush;
 use fence::Fence;
 use log_tail::LogTail;
 use pending::PendingBudget;
-use pins::ShardPins;
+use queries::pins::ShardPins;
+use queries::waiters::Waiters;
 use reports::ShardReports;
 pub use status::offline::incomplete_partitions;
 pub(crate) use status::{HoleId, LostKeys, ReplicaStatus};
 use tombstones::TombstoneIndex;
-use waiters::Waiters;
 
 /// The life cycle of a shard, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

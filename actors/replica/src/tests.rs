@@ -49,10 +49,10 @@ use anser_model::{
     ClusterId, DirectoryId, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyState, KeyspaceId, Member,
     NodeId, RequestId, RingVersion, Token, VersionBody,
 };
+use anser_proto::quorum::sync::SyncRequest;
 use anser_proto::replicate::{
     DURABLE_ALL_MAX, KeyLocation, PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest,
 };
-use anser_proto::sync::SyncRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use answers::{assert_answered, assert_refused, minted_state, read_state, state_reply};
 use bytes::Bytes;

@@ -4,8 +4,8 @@ use alloc::sync::Arc;
 use anser_machine::{Now, Outbox, Peers};
 use anser_model::NodeId;
 use anser_model::ring::Record;
-use anser_proto::gossip::PeerState;
-use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::sync::{SyncReply, SyncRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
 /// How long a notice may be queued. It would be outdated afterwards.

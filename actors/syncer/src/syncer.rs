@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 use anser_machine::{Event, Fact, Machine, Now, Outbox};
 use anser_model::{Hlc, NodeId};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
-use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::quorum::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Capability, Envelope, OpId, Tick};
 
 /// The settings of a [`Syncer`].

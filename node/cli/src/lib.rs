@@ -5,8 +5,11 @@
 //! status.
 
 mod access;
+mod backup;
+mod bulk;
 mod certs;
 mod client;
+mod clock;
 mod cluster;
 mod damage;
 mod data;
@@ -32,17 +35,18 @@ mod store;
 mod suggestions;
 mod version;
 
+#[cfg(feature = "fuzzing")]
+pub use backup::format::fuzzing::read_backup;
+#[cfg(feature = "fuzzing")]
+pub use backup::repository::fuzzing::read_segment;
+use bulk::load;
+#[cfg(feature = "fuzzing")]
+pub use bulk::load::fuzzing::read_csv_values;
 use clap::{CommandFactory, Parser};
 use client::ClientArgs;
 use cluster::{init, members, repair};
-#[cfg(feature = "fuzzing")]
-pub use data::backup_file::fuzzing::read_backup;
 pub use data::bench::zipfian;
-#[cfg(feature = "fuzzing")]
-pub use data::load::fuzzing::read_csv_values;
-#[cfg(feature = "fuzzing")]
-pub use data::repository::fuzzing::read_segment;
-use data::{bench, keys, load, scan, types};
+use data::{bench, keys, scan, types};
 use failure::{Failure, exit_code};
 use futures_util::future::LocalBoxFuture;
 use std::process::ExitCode;
@@ -115,11 +119,11 @@ enum Cli {
     /// Import JSON, CSV or TSV, or copy a Redis database
     Load(load::LoadArgs),
     /// Print a keyspace as JSON lines, which `load` reads back
-    Export(data::export::ExportArgs),
+    Export(bulk::export::ExportArgs),
     /// Back up keyspaces to a file or a repository while the cluster serves, or verify a backup
-    Backup(Box<data::backup::BackupArgs>),
+    Backup(Box<backup::BackupArgs>),
     /// Restore keyspaces from backups
-    Restore(data::restore::RestoreArgs),
+    Restore(backup::restore::RestoreArgs),
     /// Measure throughput and latency, and verify the values read
     Bench(bench::BenchArgs),
     /// Inspect the cluster and change its topology

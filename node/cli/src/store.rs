@@ -6,7 +6,7 @@ mod check;
 mod stat;
 mod survey;
 
-use crate::data::backup::salvage::SalvageArgs;
+use crate::backup::salvage::SalvageArgs;
 use crate::failure::Failure;
 use crate::parse;
 

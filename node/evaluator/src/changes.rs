@@ -12,7 +12,7 @@
 //! collection.
 
 use anser_model::Key;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, Comparison, Entry, Expiry, KeyCommand, Presence, Reply, SetCommand, StringCommand,
 };
 

@@ -5,8 +5,8 @@
 
 use crate::halt::{Halt, Refusal};
 use anser_model::Key;
-use anser_model::pages::PageRef;
-use anser_proto::transaction::check_keys;
+use anser_model::types::pages::PageRef;
+use anser_proto::consensus::limits::check_keys;
 use anser_resp::Pattern;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,7 +1,7 @@
 //! The reasons why an evaluation ends without changes.
 
-use anser_model::operation::Rejection;
-use anser_proto::transaction::TransactionLimit;
+use anser_model::types::operation::Rejection;
+use anser_proto::consensus::limits::TransactionLimit;
 use anser_resp::ErrorReply;
 
 /// The size limit of the replies to one command or block.

@@ -2,7 +2,7 @@
 //!
 //! A listing is not isolated, which is the exception to I-65: no lock covers the names that match a pattern.
 
-use anser_model::operation::Kind;
+use anser_model::types::operation::Kind;
 use anser_resp::Pattern;
 use bytes::Bytes;
 use std::collections::BTreeMap;

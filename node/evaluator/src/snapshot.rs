@@ -2,8 +2,8 @@
 
 use crate::key_map::KeyMap;
 use anser_model::Key;
-use anser_model::operation::{DecodedImage, Entry};
-use anser_model::pages::Pages;
+use anser_model::types::operation::{DecodedImage, Entry};
+use anser_model::types::pages::Pages;
 use std::sync::Arc;
 
 /// The loaded keys. A clone shares their values.

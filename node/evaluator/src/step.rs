@@ -1,7 +1,7 @@
 //! The requests that read or change the values of keys.
 
 use anser_model::Key;
-use anser_model::operation::Command;
+use anser_model::types::operation::Command;
 use anser_resp::{Action, Combine, Compound, Pop, Render, StreamRead};
 
 /// A request on keys, inside a block or a script. It never blocks.

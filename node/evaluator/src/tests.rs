@@ -2,7 +2,7 @@
 
 use crate::{Halt, KeyStep, LoadedKeys, Refusal, Workspace, WorkspaceChanges, WorkspaceLimits};
 use anser_model::Key;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, Entry, Environment, Expiry, KeyCommand, Rejection, Revision, SetCommand, Value,
 };
 use anser_resp::Frame;
@@ -171,7 +171,7 @@ fn fork_counts_only_once_it_is_joined() {
 fn listing_can_be_interrupted_between_keys() {
     let mut listing = crate::PatternMatches::default();
     for name in [b"a", b"b", b"c"] {
-        listing.add_key(name, anser_model::operation::Kind::String);
+        listing.add_key(name, anser_model::types::operation::Kind::String);
     }
     let snapshot = LoadedKeys { is_open: true, ..LoadedKeys::default() };
     let mut workspace = Workspace::new(&snapshot, ENVIRONMENT, WorkspaceLimits::default());

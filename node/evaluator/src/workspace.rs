@@ -10,7 +10,7 @@ use crate::snapshot::LoadedKeys;
 use crate::step::KeyStep;
 use anser_model::Key;
 use anser_model::key::KEY_BYTES_MAX;
-use anser_model::operation::{
+use anser_model::types::operation::{
     COMMANDS_MAX, Command, Environment, KeyCommand, Kind, Reply, Revision, is_absent_delete,
 };
 use anser_resp::{Frame, Pattern, Pop};

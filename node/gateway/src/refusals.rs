@@ -118,7 +118,7 @@ impl Refusals {
 mod tests {
     use super::Reason;
     use crate::store::StoreError;
-    use anser_model::operation::Rejection;
+    use anser_model::types::operation::Rejection;
     use anser_resp::Frame;
     use bytes::Bytes;
 

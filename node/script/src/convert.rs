@@ -3,7 +3,7 @@
 //! Tables are read without their metatables, so a conversion never runs the script's code.
 
 use crate::budget::{self, Stop};
-use anser_model::operation::Score;
+use anser_model::types::operation::Score;
 use anser_resp::{Frame, Protocol, Scripted};
 use bytes::Bytes;
 use mlua::{IntoLua, Lua, LuaString, Table, Value};

@@ -2,7 +2,7 @@
 
 use super::{LARGE, await_no_pages, element, pages};
 use crate::redis::{Connection, Gateways, LINEARIZABLE, PATIENT, Reply};
-use anser_model::pages::PAGE_KEY_PREFIX;
+use anser_model::types::pages::PAGE_KEY_PREFIX;
 use anser_testkit::Setup;
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! Fuzzes the decoder of a change feed's cursor, before and behind its checksum.
 #![no_main]
 
-use anser_proto::feed_driver::FeedCursor;
+use anser_proto::drivers::feed::FeedCursor;
 use xxhash_rust::xxh3::xxh3_64;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

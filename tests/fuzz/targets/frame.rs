@@ -5,7 +5,7 @@
 
 use anser_model::NodeId;
 use anser_model::ring::Record;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 use anser_proto::hello::Hello;
 use anser_proto::{Body, Tick, batch, frame};
 use bytes::{Bytes, BytesMut};

@@ -2,11 +2,8 @@
 //! read, edit and flush must end without a panic, whatever the tuples are.
 #![no_main]
 
-use anser_model::operation::{
-    Command, End, Environment, GroupCommand, Image, ListCommand, MapCommand, PageCommand, PieceCommand,
-    Reply, Revision, SortedSetCommand, StreamCommand,
-};
-use anser_model::pages::{Flush, FlushId, FlushStep, Page, Pages};
+use anser_model::types::operation::{Command, End, Environment, GroupCommand, Image, ListCommand, MapCommand, PageCommand, PieceCommand, Reply, Revision, SortedSetCommand, StreamCommand};
+use anser_model::types::pages::{Flush, FlushId, FlushStep, Page, Pages};
 use anser_model::state::register::{Paging, ProposingReplica, Register, Request, Room};
 use anser_model::{Hlc, KeyState, RequestId};
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 #![no_main]
 
 use anser_model::Key;
-use anser_model::operation::{Command, Entry, Environment, Revision, execute};
+use anser_model::types::operation::{Command, Entry, Environment, Revision, execute};
 use anser_resp::{Action, DecodeError, Decoder, Frame, Limits, Pop, Protocol, parse};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //! extended and encoded.
 #![no_main]
 
-use anser_model::sketch::Sketch;
+use anser_model::types::sketch::Sketch;
 
 fn check(string: &[u8]) {
     let decoded = Sketch::decode(string);

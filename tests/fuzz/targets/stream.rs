@@ -2,10 +2,7 @@
 //! follow. No elements may cause a panic, and those that a write accepts must give a consistent stream.
 #![no_main]
 
-use anser_model::operation::{
-    Collection, Command, Entry, Environment, Expiry, KeyCommand, Kind, Revision, StreamCommand, Value,
-    execute,
-};
+use anser_model::types::operation::{Collection, Command, Entry, Environment, Expiry, KeyCommand, Kind, Revision, StreamCommand, Value, execute};
 
 const COMMANDS_MAX: usize = 32;
 const ENVIRONMENT: Environment = Environment {

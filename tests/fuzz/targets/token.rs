@@ -4,7 +4,7 @@
 
 use anser_model::token::{BadToken, RevisionToken};
 use anser_model::{Key, KeyspaceId, Token};
-use anser_proto::watch::WatchMarker;
+use anser_proto::drivers::watch::WatchMarker;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use xxhash_rust::xxh3::xxh3_64;

@@ -3,7 +3,7 @@
 #![no_main]
 
 use anser_evaluator::{LoadedKeys, Workspace, WorkspaceLimits};
-use anser_model::operation::{Environment, Revision};
+use anser_model::types::operation::{Environment, Revision};
 use anser_model::ring::Permission;
 use anser_resp::Frame;
 use anser_script::{Invocation, ScriptLimits, Scripts, ServerInfo, Stop};

@@ -4,13 +4,13 @@
 //! and one node is killed before the commits: its keys keep their intents, and the primaries their records.
 
 use super::{EXPECTED_FILE, KEYSPACE, Values};
-use anser_model::operation::{
+use anser_model::state::register::Request;
+use anser_model::types::operation::{
     Age, Claim, Command, Condition, Expiry, LEASE_MS_FIRST, Reply, TransactionCommand, TransactionId, Value,
 };
-use anser_model::state::register::Request;
 use anser_model::{Hlc, KeyspaceName, RequestId};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::{Body, Role};
 use anser_quic::{ClientConnection, ClientEndpoint, Credentials};
 use anser_testkit::ledger::name;

@@ -13,7 +13,7 @@ use crate::recorder::{Invariant, Situation};
 use crate::rng::SimRng;
 use crate::subscribers::{Gateway, Gateways, Sender, Subscriber};
 use anser_model::{KeyspaceId, RingVersion};
-use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest, Position};
+use anser_proto::pubsub::{ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role};
 use bytes::{Buf, Bytes};
 use std::collections::BTreeMap;

@@ -7,8 +7,8 @@ use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, 
 use anser_model::merkle::TreeId;
 use anser_model::ring::Record;
 use anser_model::{GcGeneration, NodeId, PartitionId};
-use anser_proto::gossip::PeerState;
-use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::sync::{SyncReply, SyncRequest};
 use anser_proto::{Body, Envelope, Role, Tick, Version, frame};
 use anser_syncer::{GcSchedule, Syncer, SyncerConfig};
 use bytes::BytesMut;

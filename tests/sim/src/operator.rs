@@ -15,7 +15,7 @@ use anser_model::ring::{
 use anser_model::{NodeId, RingVersion};
 use anser_proto::access::Sender;
 use anser_proto::admin::{AdminReply, AdminRequest, Departure, NotChanged};
-use anser_proto::sync::MerkleTreeName;
+use anser_proto::quorum::sync::MerkleTreeName;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

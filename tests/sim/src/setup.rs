@@ -4,11 +4,11 @@ use crate::node::ActorLimits;
 use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_membership::Probing;
-use anser_model::pages::PageSizes;
 use anser_model::ring::{
     Blind, ClusterSpec, Compression, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record,
     RosterEntry, Weight, ZoneName,
 };
+use anser_model::types::pages::PageSizes;
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member, NodeId};
 use anser_replica::{EngineLimits, ShardLimits};
 use anser_syncer::GcSchedule;

@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use crate::rng::SimRng;
-use anser_proto::channel::Position;
+use anser_proto::pubsub::Position;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

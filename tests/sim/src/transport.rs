@@ -20,8 +20,8 @@ use crate::node::Node;
 use crate::operator::{self, OPERATOR};
 use crate::recorder::{Injected, Situation, TraceEvent};
 use anser_proto::indirect::Content;
+use anser_proto::quorum::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick, frame};
 
 const NOTICE_US: u64 = PAGE_NOTICE_INTERVAL_MS * MS;

@@ -36,7 +36,7 @@ use crate::recorder::Situation;
 use crate::transport;
 use anser_model::RingVersion;
 use anser_proto::client::Outcome;
-use anser_proto::retry::{Attempt, AttemptLimits, OpError, RetryStep};
+use anser_proto::drivers::retry::{Attempt, AttemptLimits, OpError, RetryStep};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, frame};
 use env::Env;
 use feeds::ConsumerStep;

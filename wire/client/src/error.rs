@@ -16,7 +16,7 @@ pub use general::{Error, ErrorKind, Result, Shortfall};
 
 use anser_model::state::{SIBLING_BYTES_MAX, SIBLINGS_MAX};
 use anser_proto::client::Failure;
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::drivers::retry::{Cause, OpError};
 use anser_quic::Unresolved;
 use std::net::SocketAddr;
 

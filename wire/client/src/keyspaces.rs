@@ -16,7 +16,7 @@ pub use anser_model::ring::{
 use anser_model::ring::{Change, Record, ReplicationChange};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use std::time::Duration;
 
 /// The timeout of a request to one node.

@@ -1,6 +1,7 @@
 //! The options and results of reads and writes.
 
-use anser_model::{Level, operation};
+use anser_model::Level;
+use anser_model::types::operation;
 use anser_proto::client::{ContextArg, GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// The longest timeout of an operation; longer ones are reduced to it. Nodes refuse retries older than six
 /// minutes, so that tombstone GC is safe.
-pub const TIMEOUT_MAX: Duration = anser_proto::retry::TIMEOUT_MAX;
+pub const TIMEOUT_MAX: Duration = anser_proto::drivers::retry::TIMEOUT_MAX;
 
 /// The options of a request, and their defaults in a handle.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,7 @@
 //! [`Revision`], and how the replies of plain reads and writes carry it.
 
-use anser_model::{Dot, DotAuthor, InstanceId, NodeId, operation};
+use anser_model::types::operation;
+use anser_model::{Dot, DotAuthor, InstanceId, NodeId};
 use anser_proto::client::ShownVersion;
 use std::fmt;
 use std::num::ParseIntError;

@@ -13,8 +13,8 @@ use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
-use anser_proto::gossip::PeerState;
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
+use anser_proto::quorum::gossip::PeerState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

@@ -18,12 +18,10 @@ pub mod level;
 pub mod merkle;
 pub mod minter;
 mod name;
-pub mod operation;
-pub mod pages;
 pub mod ring;
-pub mod sketch;
 pub mod state;
 pub mod token;
+pub mod types;
 
 pub use backoff::backoff;
 pub use context::Context;

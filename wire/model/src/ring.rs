@@ -4,59 +4,51 @@
 //! the next record. Only the record assigns data to nodes; gossip about liveness never moves data.
 
 mod access;
-mod blocker;
+mod autopilot;
 mod catalogue;
 mod change;
-mod confirmations;
 mod delta;
 mod difference;
 mod events;
 mod genesis;
 mod grouped;
-mod guard;
 mod hash;
 mod join_policy;
 mod linearizable;
-mod live_replicas;
 mod maintenance;
 mod name_pattern;
 mod names;
 mod placement;
-mod quorums;
 mod record;
 mod roster;
 #[cfg(test)]
 mod samples;
 mod secret;
-mod site_outage;
 mod sources;
 mod standings;
-mod stopping;
 mod transitional;
 mod warning;
 
 pub use crate::name::{BadName, CertificateName, DcName, NodeName, ZoneName};
 pub use access::{AccessAction, AccessChange, AccessError, AccessList, Permission, Rights};
-pub use blocker::Blocker;
+pub use autopilot::{
+    Blocker, DiskUsage, Guard, HealingPlan, HeldHealing, HeldRemoval, LiveReplicas, Liveness, MemberHealth,
+    SiteOutage, StopObstacle,
+};
 pub use catalogue::{Blind, Compression, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 pub use change::{
-    Change, ChangeError, DiskUsage, Electorate, HealingPlan, Liveness, MemberChange, MemberChanges,
-    Properties, ReplicationChange, VoteStatus,
+    Change, ChangeError, Electorate, MemberChange, MemberChanges, Properties, ReplicationChange, VoteStatus,
 };
 pub use delta::RecordDelta;
 pub use events::{ClusterEvent, EventKind, Requester};
 pub use genesis::ClusterSpec;
-pub use guard::{Guard, HeldHealing, HeldRemoval};
 pub use hash::{KeyPosition, position_of};
 pub use join_policy::{JoinPolicy, JoinPolicyChange, JoinRefusal};
-pub use live_replicas::LiveReplicas;
 pub use maintenance::{MAINTENANCE_MS_MAX, MaintenanceWindow};
 pub use name_pattern::{BadNamePattern, NamePattern};
 pub use placement::{Placement, PlacementError};
 pub use record::{BadRingRecord, ChangeId, Move, MoveProgress, Record};
 pub use roster::{MemberState, RosterEntry, Weight};
-pub use site_outage::SiteOutage;
 pub use sources::intersects_majorities;
 pub use standings::Confirmations;
-pub use stopping::{MemberHealth, StopObstacle};
 pub use warning::Warning;

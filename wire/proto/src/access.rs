@@ -5,17 +5,17 @@
 //! membership accepts from non-members.
 
 use crate::admin::{AdminRequest, AttributedChange};
-use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::ClientRequest;
 use crate::gateway::gateway_of;
-use crate::gossip::Gossip;
-use crate::sync::SyncRequest;
+use crate::pubsub::{ChannelReply, ChannelRequest};
+use crate::quorum::gossip::Gossip;
+use crate::quorum::sync::SyncRequest;
 use crate::{Body, Envelope, Refusal, Role};
 use alloc::boxed::Box;
-use anser_model::operation::Command;
 use anser_model::ring::{
     AccessList, CertificateName, Change, ChangeId, MemberChange, MemberChanges, Permission, Record, Requester,
 };
+use anser_model::types::operation::Command;
 use anser_model::{NodeId, RingVersion};
 
 /// The sender of a message, according to its certificate.

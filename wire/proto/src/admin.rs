@@ -2,7 +2,7 @@
 //! recovery.
 
 use crate::certificate::CertificateReport;
-use crate::sync::MerkleTreeName;
+use crate::quorum::sync::MerkleTreeName;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -3,8 +3,19 @@
 //! Only the shard that issued a checkpoint can interpret it. A replica is *continuous* with a checkpoint if
 //! each later change has left an entry with a higher LSN. Every other replica is *new*.
 
-use anser_model::{InstanceId, PartitionId};
+use anser_model::{InstanceId, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
+
+/// Identifies one shard of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ShardId {
+    /// The node.
+    pub node: NodeId,
+    /// The shard's number, which is also its first partition.
+    pub index: u16,
+    /// The node's number of shards.
+    pub count: u16,
+}
 
 /// A shard's log position at the time of a poll.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

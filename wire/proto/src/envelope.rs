@@ -4,8 +4,11 @@
 //! frame.
 
 use crate::address::Address;
+use crate::consensus::register;
 use crate::op_id::OpId;
-use crate::{admin, channel, client, gateway, gossip, indirect, register, relay, replicate, sync, update};
+use crate::quorum::{gossip, relay, sync};
+use crate::types::update;
+use crate::{admin, client, gateway, indirect, pubsub, replicate};
 use alloc::boxed::Box;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
@@ -87,9 +90,9 @@ pub enum Body {
     /// Commands for the receiver to propose itself. Reply: `ForwardPutReply`.
     ForwardExecute(Box<register::ExecuteRequest>),
     /// A request of pub/sub.
-    Channel(channel::ChannelRequest),
+    Channel(pubsub::ChannelRequest),
     /// The reply to a `Channel` request.
-    ChannelReply(channel::ChannelReply),
+    ChannelReply(pubsub::ChannelReply),
     /// A request between the gateways of two members.
     Gateway(gateway::GatewayRequest),
     /// The reply to a `Gateway` request.
@@ -204,7 +207,8 @@ impl Body {
     }
 
     /// Whether this is a request that is admitted even if its actor is at capacity. The writes that a
-    /// [hold](crate::pin) queues may take all capacity, and must not keep out the request that ends the hold.
+    /// [hold](crate::queries::pin) queues may take all capacity, and must not keep out the request that ends
+    /// the hold.
     pub fn is_urgent(&self) -> bool {
         matches!(self, Body::Replicate(replicate::ReplicaRequest::Pin(request)) if request.action.is_urgent())
     }
@@ -214,7 +218,7 @@ impl Body {
     pub fn holds_capacity(&self) -> bool {
         !matches!(
             self,
-            Body::Relay(_) | Body::Indirect(_) | Body::Channel(channel::ChannelRequest::Collect(_))
+            Body::Relay(_) | Body::Indirect(_) | Body::Channel(pubsub::ChannelRequest::Collect(_))
         ) && !self.is_wait()
     }
 

@@ -3,8 +3,8 @@
 //! The relay keeps no state, and each reply returns through the relay of its request. Deliberately absent:
 //! retries, and a second relay.
 
-use crate::channel::{Broadcast, ChannelMessage, Position};
 use crate::op_id::OpId;
+use crate::pubsub::{Broadcast, ChannelMessage, Position};
 use anser_model::NodeId;
 use serde::{Deserialize, Serialize};
 

@@ -6,7 +6,7 @@
 
 use anser_model::KeyspaceName;
 use anser_model::group::BadRange;
-use anser_model::operation::{COMMANDS_MAX, Rejection};
+use anser_model::types::operation::{COMMANDS_MAX, Rejection};
 use serde::{Deserialize, Serialize};
 
 /// Why a request was declined. Nothing changed.

@@ -6,16 +6,16 @@
 //! missed a write would otherwise keep the versions that it superseded. Every write therefore also repairs
 //! its key.
 
-use crate::changes::{ChangeListing, ListChanges, LookUpChanges, PollShard, ShardChanges};
-pub use crate::key_location::KeyLocation;
-pub use crate::key_set::{KEY_HASHES_MAX, KeySet};
-use crate::pin::{PinReply, PinRequest};
-use crate::range::{ListRange, RangeListing};
-use crate::register::{RegisterReply, RegisterRequest};
-use crate::scan::{KeyListing, ListKeys};
-use crate::sync::KeyRange;
-use crate::update::{AdoptMint, Applied, ApplyCommands};
-use crate::watch::{Arm, Follow, JournalExcerpt};
+use crate::consensus::register::{RegisterReply, RegisterRequest};
+use crate::feed::changes::{ChangeListing, ListChanges, LookUpChanges, PollShard, ShardChanges};
+use crate::queries::pin::{PinReply, PinRequest};
+use crate::queries::range::{ListRange, RangeListing};
+use crate::queries::scan::{KeyListing, ListKeys};
+use crate::queries::watch::{Arm, Follow, JournalExcerpt};
+pub use crate::quorum::key_location::KeyLocation;
+pub use crate::quorum::key_set::{KEY_HASHES_MAX, KeySet};
+use crate::quorum::sync::KeyRange;
+use crate::types::update::{AdoptMint, Applied, ApplyCommands};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::state::{Write, body_bytes};

@@ -2,9 +2,9 @@
 
 use crate::envelope::Body;
 use crate::frame::LANE_FRAME_BYTES_MAX;
-use crate::pin::PinReply;
+use crate::queries::pin::PinReply;
+use crate::quorum::sync;
 use crate::replicate::ReplicaReply;
-use crate::sync;
 
 /// Maximum payload size of a message on the control lane.
 const CONTROL_PAYLOAD_BYTES_MAX: usize = LANE_FRAME_BYTES_MAX / 2;

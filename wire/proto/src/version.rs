@@ -3,7 +3,7 @@
 //! Each connection uses the newest version that both ends support. A version adds enum variants, at the end,
 //! and new encodings of states. Neither is ever sent to a peer with an older version.
 
-use anser_model::operation::{Command, StringCommand};
+use anser_model::types::operation::{Command, StringCommand};
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -55,12 +55,13 @@ impl Version {
 pub enum Capability {
     /// [`Failure::RevisionMismatch`](crate::client::Failure::RevisionMismatch).
     RevisionMismatch,
-    /// The rejections and scan entries of [paged](anser_model::pages) collections.
+    /// The rejections and scan entries of [paged](anser_model::types::pages) collections.
     Pages,
     /// [`Failure::Declined`](crate::client::Failure::Declined).
     Objections,
     /// Ring records with [confirmations](anser_model::ring::Confirmations),
-    /// [`Gossip::HandedOff`](crate::gossip::Gossip::HandedOff), and the request for the coming removals.
+    /// [`Gossip::HandedOff`](crate::quorum::gossip::Gossip::HandedOff), and the request for the coming
+    /// removals.
     Confirmations,
     /// Recovery from damage by key: second copies of metadata and indexes, log pieces that identify
     /// themselves, holes that name their keys, and [damage reports](crate::damage).
@@ -68,23 +69,24 @@ pub enum Capability {
     /// The events of the cluster, maintenance windows, forced renewals, and the withdrawal of a node that
     /// waits for its admission.
     Operations,
-    /// The [requests](crate::catch_up) of a client that returns to its data centre.
+    /// The [requests](crate::quorum::catch_up) of a client that returns to its data centre.
     SiteReturn,
     /// [`GatewayRequest::DescribeSentinel`](crate::gateway::GatewayRequest::DescribeSentinel).
     SentinelPort,
     /// [`ReplicaRequest::MintRemote`](crate::replicate::ReplicaRequest::MintRemote).
     RemoteMint,
-    /// [Streams](anser_model::operation::StreamCommand): their type, commands, replies and stored form.
+    /// [Streams](anser_model::types::operation::StreamCommand): their type, commands, replies and stored
+    /// form.
     Streams,
-    /// The commands that update [sketches](anser_model::sketch), their rejections, and their cells.
+    /// The commands that update [sketches](anser_model::types::sketch), their rejections, and their cells.
     Sketches,
     /// Change feeds: their keyspace setting, their requests, and the LSNs in SSTables.
     Feeds,
     /// The [extension](anser_model::state::register::RequestExtension) of a request, and registers with kept
     /// replies.
     KeptReplies,
-    /// [`RegisterReply::VotedWithoutRoom`](crate::register::RegisterReply::VotedWithoutRoom) and
-    /// [`RegisterAction::AcceptFromReserve`](crate::register::RegisterAction::AcceptFromReserve).
+    /// [`RegisterReply::VotedWithoutRoom`](crate::consensus::register::RegisterReply::VotedWithoutRoom) and
+    /// [`RegisterAction::AcceptFromReserve`](crate::consensus::register::RegisterAction::AcceptFromReserve).
     SpaceReports,
 }
 

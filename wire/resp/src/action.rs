@@ -12,7 +12,7 @@ use crate::pubsub::{PubSubQuery, Publication, SubscriptionAction};
 use crate::render::{Render, type_name};
 use crate::sentinel::SentinelQuery;
 use anser_model::Key;
-use anser_model::operation::{Command, Kind, Reply};
+use anser_model::types::operation::{Command, Kind, Reply};
 use bytes::Bytes;
 use std::fmt;
 

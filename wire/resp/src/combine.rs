@@ -4,7 +4,7 @@ use crate::error_reply::ErrorClass;
 use crate::errors;
 use crate::frame::Frame;
 use crate::render::{Render, Shape, plain, unexpected};
-use anser_model::operation::{Collection, Rejection, Reply, Score};
+use anser_model::types::operation::{Collection, Rejection, Reply, Score};
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ use crate::frame::Frame;
 use crate::render::plain;
 use crate::sketch::{SketchMerge, SketchUnion};
 use anser_model::Key;
-use anser_model::operation::{
+use anser_model::types::operation::{
     COMMAND_BYTES_MAX, Command, End, Expiry, KeyCommand, ListCommand, Rejection, Reply, SetCommand, Value,
 };
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use crate::error_reply::ErrorClass;
 use crate::frame::Frame;
-use anser_model::operation::{Rejection, StreamRejection};
+use anser_model::types::operation::{Rejection, StreamRejection};
 use std::fmt::Display;
 
 /// The most bytes of a client's input that an error repeats.

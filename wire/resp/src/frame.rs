@@ -11,7 +11,7 @@ mod encoder;
 pub use encoder::FrameEncoder;
 
 use crate::error_reply::{ErrorClass, ErrorReply};
-use anser_model::operation::Score;
+use anser_model::types::operation::Score;
 use bytes::{BufMut, Bytes, BytesMut};
 
 /// The protocol version of a connection's replies.

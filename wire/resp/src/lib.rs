@@ -7,8 +7,8 @@
 //! 3. [`Spec::parse`] turns the arguments into an [`Action`], which the caller executes.
 //! 4. The action's [`Render`] or [`Combine`] turns the replies into a [`Frame`], which encodes itself.
 //!
-//! Deliberately absent: the commands' effects on values, which `anser_model::operation` defines, and the
-//! state of a connection.
+//! Deliberately absent: the commands' effects on values, which `anser_model::types::operation` defines, and
+//! the state of a connection.
 
 mod action;
 mod combine;

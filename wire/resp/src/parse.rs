@@ -33,7 +33,7 @@ use crate::frame::Frame;
 use crate::number;
 use crate::render::{Deferred, Render, Shape};
 use anser_model::Key;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, KeyCommand, Kind, ListCommand, MapCommand, Rejection, SetCommand, SortedSetCommand,
     StringCommand,
 };

@@ -3,7 +3,7 @@
 //! Every [`Reply`] has a plain frame. Several Redis commands share one [`Command`], and differ in the `Shape`
 //! that they then give to that frame.
 //!
-//! [`Command`]: anser_model::operation::Command
+//! [`Command`]: anser_model::types::operation::Command
 
 pub(crate) mod stream;
 
@@ -13,8 +13,8 @@ use crate::frame::Frame;
 use crate::number;
 use crate::pattern::Pattern;
 use anser_model::Key;
-use anser_model::operation::{Kind, Rejection, Reply, Score};
-use anser_model::sketch::Sketch;
+use anser_model::types::operation::{Kind, Rejection, Reply, Score};
+use anser_model::types::sketch::Sketch;
 use bytes::Bytes;
 use stream::{StreamForm, StreamShape};
 

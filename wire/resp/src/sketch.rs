@@ -5,8 +5,8 @@
 use crate::frame::Frame;
 use crate::render::{Render, Shape, sketch_in};
 use anser_model::Key;
-use anser_model::operation::{Command, Reply, StringCommand};
-use anser_model::sketch::Sketch;
+use anser_model::types::operation::{Command, Reply, StringCommand};
+use anser_model::types::sketch::Sketch;
 
 /// The keys of a `PFMERGE`. It needs no transaction, since it writes one key, and only adds to it.
 #[derive(Clone, Debug, PartialEq)]

@@ -6,7 +6,7 @@ mod patterns;
 
 use crate::{Action, DecodeError, Decoder, Frame, Limits, Pop, Protocol, parse};
 use anser_model::Key;
-use anser_model::operation::{Command, Entry, Environment, Reply, Revision, execute};
+use anser_model::types::operation::{Command, Entry, Environment, Reply, Revision, execute};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 

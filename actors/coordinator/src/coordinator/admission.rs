@@ -4,11 +4,11 @@
 //! refusing it would waste the work done so far. The same holds for the follow-ups of a transaction.
 
 use super::Coordinator;
-use crate::precedence::Precedence;
-use crate::requester::Requester;
-use crate::route::KeyspaceInfo;
-use crate::shedding::SheddingClass;
-use crate::view::answer_by;
+use crate::quorum::requester::Requester;
+use crate::quorum::route::KeyspaceInfo;
+use crate::quorum::shedding::SheddingClass;
+use crate::quorum::view::answer_by;
+use crate::types::precedence::Precedence;
 use anser_machine::{Now, Op, Outbox};
 use anser_model::{KeyspaceName, Level};
 use anser_proto::Tick;

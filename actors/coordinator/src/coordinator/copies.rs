@@ -2,15 +2,15 @@
 
 use super::Coordinator;
 use super::admission::{Admitted, Demand};
-use crate::operation::Cx;
-use crate::precedence::Precedence;
-use crate::read::CopyOperation;
-use crate::requester::Requester;
+use crate::quorum::operation::Cx;
+use crate::quorum::read::CopyOperation;
+use crate::quorum::requester::Requester;
+use crate::types::precedence::Precedence;
 use alloc::boxed::Box;
 use anser_machine::{Now, Outbox};
 use anser_model::Level;
-use anser_proto::catch_up::CopyRequest;
 use anser_proto::client::Outcome;
+use anser_proto::quorum::catch_up::CopyRequest;
 
 impl Coordinator {
     pub(super) fn copy(

@@ -2,9 +2,9 @@
 
 use super::Coordinator;
 use crate::config::PROTOCOL_NEGOTIATION_MS;
-use crate::operation::{Cx, Input};
-use crate::route::Ring;
-use crate::timers::OpNumber;
+use crate::quorum::operation::{Cx, Input};
+use crate::quorum::route::Ring;
+use crate::quorum::timers::OpNumber;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DiskSpace, Now, Outbox, Peers, ReplicaSummary, SpaceLevel};
@@ -32,13 +32,14 @@ impl Coordinator {
         let before = core::mem::replace(&mut self.view.peers, peers);
         let died = |(node, _): (&anser_model::NodeId, _)| {
             let was = before.get(node).map(|peer| peer.state);
-            self.view.is_dead(node) && was.is_none_or(|was| was != anser_proto::gossip::PeerState::Dead)
+            self.view.is_dead(node)
+                && was.is_none_or(|was| was != anser_proto::quorum::gossip::PeerState::Dead)
         };
         if self.view.peers.iter().any(died) {
             self.broadcast(&Input::Deaths, now, out);
             self.on_cluster_change(now, out);
         } else if before.iter().any(|(node, peer)| {
-            peer.state == anser_proto::gossip::PeerState::Dead && !self.view.is_dead(node)
+            peer.state == anser_proto::quorum::gossip::PeerState::Dead && !self.view.is_dead(node)
         }) {
             // A read may now ask a replica that the tickets have not armed.
             self.tickets.on_cluster_change(&mut Cx { view: &mut self.view, now, out });

@@ -4,14 +4,14 @@ use super::Coordinator;
 use crate::feed::outcome;
 use crate::feed::page::ChangePage;
 use crate::feed::poll::ShardPoll;
-use crate::operation::{Cx, Input, OpMachine};
-use crate::requester::Requester;
-use crate::validate::identify;
-use crate::view::{Attempt, RequestHeader};
+use crate::quorum::operation::{Cx, Input, OpMachine};
+use crate::quorum::requester::Requester;
+use crate::quorum::validate::identify;
+use crate::quorum::view::{Attempt, RequestHeader};
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::feed_read::{FeedAction, FeedReply, FeedRequest};
+use anser_proto::feed::read::{FeedAction, FeedReply, FeedRequest};
 
 impl Coordinator {
     pub(super) fn feed(&mut self, requester: Requester, request: &FeedRequest, now: Now, out: &mut Outbox) {

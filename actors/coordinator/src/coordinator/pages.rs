@@ -4,15 +4,15 @@
 
 use super::Coordinator;
 use super::admission::Demand;
-use crate::operation::{Cx, Input, OpMachine};
-use crate::precedence::Precedence;
-use crate::requester::Requester;
-use crate::scan::{PAGES_MAX, PageRequest, ScanPage};
-use crate::timers::OpNumber;
+use crate::queries::scan::{PAGES_MAX, PageRequest, ScanPage};
+use crate::quorum::operation::{Cx, Input, OpMachine};
+use crate::quorum::requester::Requester;
+use crate::quorum::timers::OpNumber;
+use crate::types::precedence::Precedence;
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::range::RangeRequest;
+use anser_proto::queries::range::RangeRequest;
 
 impl Coordinator {
     pub(super) fn scan(&mut self, requester: Requester, request: PageRequest, now: Now, out: &mut Outbox) {

@@ -3,14 +3,14 @@
 //! They take no permit of the load shedder, which would mistake their latency for that of a quorum.
 
 use super::Coordinator;
-use crate::operation::Cx;
-use crate::register::peek::Peek;
-use crate::register::request::Validated;
-use crate::requester::Requester;
+use crate::consensus::peek::Peek;
+use crate::consensus::request::Validated;
+use crate::quorum::operation::Cx;
+use crate::quorum::requester::Requester;
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 
 impl Coordinator {
     pub(super) fn peek(&mut self, requester: Requester, request: ExecuteRequest, now: Now, out: &mut Outbox) {

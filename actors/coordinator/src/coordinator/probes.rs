@@ -1,8 +1,8 @@
 //! Answers the probes that precede updates.
 
 use super::Coordinator;
-use crate::commands::{Receipt, executed};
-use crate::requester::Requester;
+use crate::quorum::requester::Requester;
+use crate::types::commands::{Receipt, executed};
 use alloc::vec::Vec;
 use anser_machine::Outbox;
 use anser_proto::client::{Failure, Outcome};

@@ -2,8 +2,8 @@
 
 use super::Coordinator;
 use crate::indirect;
-use crate::operation::Cx;
-use crate::requester::Requester;
+use crate::quorum::operation::Cx;
+use crate::quorum::requester::Requester;
 use alloc::boxed::Box;
 use anser_machine::{Now, Outbox};
 use anser_proto::indirect::{Content, Indirect};

@@ -4,20 +4,20 @@
 //! neither ends a snapshot nor prolongs its pins.
 
 use super::Coordinator;
-use crate::operation::Cx;
-use crate::requester::Requester;
-use crate::scan::PageRequest;
-use crate::snapshot::changes::ExactPageRead;
-use crate::snapshot::pages::PinnedPageRead;
-use crate::snapshot::pass_on;
-use crate::snapshot::take::Take;
-use crate::validate::{validate_cut, validate_exact_page, validate_pinned_pages};
+use crate::queries::scan::PageRequest;
+use crate::queries::snapshot::changes::ExactPageRead;
+use crate::queries::snapshot::pages::PinnedPageRead;
+use crate::queries::snapshot::pass_on;
+use crate::queries::snapshot::take::Take;
+use crate::quorum::operation::Cx;
+use crate::quorum::requester::Requester;
+use crate::quorum::validate::{validate_cut, validate_exact_page, validate_pinned_pages};
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_model::{KeyspaceId, KeyspaceName};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::pin::PinAction;
-use anser_proto::snapshot::{ReadChanges, ReadPages, SnapshotRequest};
+use anser_proto::queries::pin::PinAction;
+use anser_proto::queries::snapshot::{ReadChanges, ReadPages, SnapshotRequest};
 
 impl Coordinator {
     pub(super) fn snapshot(

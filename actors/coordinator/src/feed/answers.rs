@@ -8,10 +8,10 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{Key, KeyState, NodeId};
-use anser_proto::changes::{ChangeEntry, LOOKUP_KEYS_MAX};
-use anser_proto::range::{Boundary, PageOrder};
+use anser_proto::feed::changes::{ChangeEntry, LOOKUP_KEYS_MAX};
+use anser_proto::queries::range::{Boundary, PageOrder};
+use anser_proto::queries::scan::{KeyFingerprint, WantedStates};
 use anser_proto::replicate::FINGERPRINTS_MAX;
-use anser_proto::scan::{KeyFingerprint, WantedStates};
 
 /// The role of a replica in a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,19 +6,20 @@
 use super::outcome;
 use super::scope::{FeedScope, local_site};
 use crate::config::{TRIES_MAX, retry_delay_us};
-use crate::operation::{Cx, Input, OpMachine, Progress};
-use crate::snapshot::SHARDS_MAX;
-use crate::timers::take_due;
-use crate::view::{RequestHeader, View};
+use crate::queries::snapshot::SHARDS_MAX;
+use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
+use crate::quorum::timers::take_due;
+use crate::quorum::view::{RequestHeader, View};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::{KeyspaceId, NodeId, PartitionId};
-use anser_proto::changes::{PollShard, ShardChanges};
 use anser_proto::checkpoint::Checkpoint;
+use anser_proto::checkpoint::ShardId;
 use anser_proto::client::Failure;
-use anser_proto::feed_read::{FeedPoll, FeedReply, FeedRequest, PolledShard, ShardId};
-use anser_proto::gossip::PeerState;
+use anser_proto::feed::changes::{PollShard, ShardChanges};
+use anser_proto::feed::read::{FeedPoll, FeedReply, FeedRequest, PolledShard};
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Refusal, Tick};
 

@@ -4,14 +4,14 @@
 //! them. Another data centre may lack a reported write. Its page would undo that write for the consumer,
 //! and the first data centre would never report it again.
 
-use crate::failure::{count_u32, unmeetable};
-use crate::view::View;
+use crate::quorum::failure::{count_u32, unmeetable};
+use crate::quorum::view::View;
 use alloc::vec::Vec;
 use anser_model::level::ReplicaSite;
 use anser_model::ring::{DcName, Record};
 use anser_model::{KeyspaceId, Level, NodeId, PartitionId, Requirement, RingVersion};
 use anser_proto::client::Failure;
-use anser_proto::feed_read::FeedRequest;
+use anser_proto::feed::read::FeedRequest;
 use anser_proto::objection::Objection;
 
 /// The counted replicas of one partition, in one epoch.

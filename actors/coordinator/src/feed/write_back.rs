@@ -4,18 +4,18 @@
 //! passes the state's entry, so a later round that found an older state would never be corrected.
 
 use super::scope::FeedScope;
-use crate::failure::{ReplicaRefusal, classify_refusal};
-use crate::operation::{Cx, Progress};
-use crate::replication::Replication;
-use crate::view::RequestHeader;
+use crate::quorum::failure::{ReplicaRefusal, classify_refusal};
+use crate::quorum::operation::{Cx, Progress};
+use crate::quorum::replication::Replication;
+use crate::quorum::view::RequestHeader;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::{Key, KeyState, NodeId};
-use anser_proto::changes::{ChangeListing, LookUpChanges};
 use anser_proto::client::Failure;
+use anser_proto::feed::changes::{ChangeListing, LookUpChanges};
+use anser_proto::queries::scan::WantedStates;
 use anser_proto::replicate::{KeyLocation, ReplicaReply, ReplicaRequest};
-use anser_proto::scan::WantedStates;
 use anser_proto::{Body, Refusal, Tick};
 
 #[derive(Debug)]

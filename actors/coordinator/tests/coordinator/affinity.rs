@@ -5,8 +5,8 @@ use anser_coordinator::{Config, Coordinator, CoordinatorPool};
 use anser_model::ring::Record;
 use anser_model::{Key, KeyspaceId, RingVersion};
 use anser_proto::client::{ClientRequest, GetRequest, PutRequest};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::watch::{WaitRequest, WatchSelection};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::queries::watch::{WaitRequest, WatchSelection};
 use anser_proto::{Body, Envelope, OpId, Refusal, Tick};
 use std::collections::BTreeSet;
 

@@ -2,8 +2,8 @@
 
 use crate::rig::*;
 use anser_model::KeyspaceId;
-use anser_proto::channel::{Broadcast, ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_proto::indirect::{Content, Indirect};
+use anser_proto::pubsub::{Broadcast, ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_proto::{Body, Envelope, OpId, Refusal};
 
 fn publish(rig: &mut Rig, sizes: &[usize]) -> Vec<Envelope> {

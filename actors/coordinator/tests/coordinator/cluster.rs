@@ -12,7 +12,7 @@ use anser_model::{
     DotAuthor, GcGeneration, InstanceId, Key, KeyState, Level, NodeId, RequestId, RingVersion,
 };
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutReceipt, PutRequest};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;

@@ -4,8 +4,8 @@ use crate::rig::*;
 use anser_model::KeyState;
 use anser_model::ring::DcName;
 use anser_proto::Body;
-use anser_proto::catch_up::CopyRequest;
 use anser_proto::client::{ClientRequest, GetRequest, Outcome};
+use anser_proto::quorum::catch_up::CopyRequest;
 use anser_proto::replicate::{ReadMode, ReplicaRequest};
 
 #[test]

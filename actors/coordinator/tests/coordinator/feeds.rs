@@ -8,8 +8,9 @@ use anser_model::ring::{DcName, Move, Record};
 use anser_model::{InstanceId, KeyspaceId, NodeId, PartitionId};
 use anser_proto::Envelope;
 use anser_proto::checkpoint::Checkpoint;
+use anser_proto::checkpoint::ShardId;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::feed_read::{FeedAction, FeedReply, FeedRequest, ShardId};
+use anser_proto::feed::read::{FeedAction, FeedReply, FeedRequest};
 
 const KEYSPACE: KeyspaceId = KeyspaceId(2);
 const CHECKPOINT: Checkpoint = Checkpoint { instance: InstanceId(1), lsn: 5, counter: 1, missed: None };

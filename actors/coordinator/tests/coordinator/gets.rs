@@ -4,7 +4,7 @@ use crate::rig::*;
 use anser_machine::{Count, Machine, Op};
 use anser_model::{GcGeneration, KeyState, KeyspaceId, Level, RingVersion, Token};
 use anser_proto::client::{Failure, GetReceipt, GetReply, GetRequest, Outcome};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal};
 

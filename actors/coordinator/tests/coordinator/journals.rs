@@ -4,11 +4,11 @@ use crate::rig::*;
 use anser_model::KeyspaceId;
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::gossip::PeerState;
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::watch::{
+use anser_proto::queries::watch::{
     ChangesReply, Following, JournalExcerpt, JournalPosition, Ticket, WaitRequest, WatchSelection,
 };
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal};
 
 fn grouped() -> Rig {

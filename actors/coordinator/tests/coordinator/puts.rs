@@ -11,7 +11,7 @@ use anser_model::{
     GcGeneration, Hlc, KeyspaceId, Level, NodeId, RingVersion, Token, VersionBody, minter_order,
 };
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, Outcome, PutReply, PutRequest};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, Refusal, Role};
 use std::sync::Arc;

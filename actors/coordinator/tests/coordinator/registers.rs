@@ -15,14 +15,14 @@ mod typed;
 
 use crate::rig::*;
 use anser_machine::{Count, Machine, RegisterCount};
-use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_model::ring::{Keyspace, QuorumKind, Record};
 use anser_model::state::register::{Ballot, ProposeStep, ProposingReplica, Register, Request, Room};
+use anser_model::types::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_model::{GcGeneration, Hlc, Key, KeyState, KeyspaceId, RequestId, RingVersion, proposer_rank};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::gossip::PeerState;
+use anser_proto::consensus::register::{ExecuteRequest, RegisterAction, RegisterReply};
 use anser_proto::objection::Objection;
-use anser_proto::register::{ExecuteRequest, RegisterAction, RegisterReply};
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, Refusal, Role};
 use bytes::Bytes;

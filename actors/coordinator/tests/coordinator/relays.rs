@@ -4,8 +4,8 @@ use crate::rig::*;
 use anser_machine::{Count, Event};
 use anser_model::{GcGeneration, Level, RingVersion};
 use anser_proto::client::{Outcome, PutRequest};
-use anser_proto::gossip::PeerState;
-use anser_proto::relay::{BACKLOG_MS_MAX, Relay, RelayOrigin};
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::relay::{BACKLOG_MS_MAX, Relay, RelayOrigin};
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::{Body, Envelope, OpId, Refusal, TrafficClass};
 

@@ -14,7 +14,7 @@ use anser_model::{
 use anser_proto::client::{
     ClientReply, ClientRequest, ContextArg, GetRequest, Outcome, PutReceipt, PutRequest,
 };
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;

@@ -11,13 +11,13 @@ use anser_model::{
     Token, VersionBody,
 };
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::gossip::PeerState;
 use anser_proto::objection::Objection;
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::scan::{
+use anser_proto::queries::scan::{
     KeyContent, KeyFingerprint, KeyListing, KeySelection, ListKeys, ListedKey, ScanReply, ScanRequest,
     WantedStates,
 };
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Envelope, Refusal};
 use bytes::Bytes;
 use std::sync::Arc;

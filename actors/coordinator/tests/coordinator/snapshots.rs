@@ -7,11 +7,11 @@ use crate::rig::*;
 use anser_model::ring::{DcName, Move, Record};
 use anser_model::{KeyspaceId, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::gossip::PeerState;
 use anser_proto::objection::Objection;
-use anser_proto::pin::{PinAction, PinContents, PinObstacle, PinReply, PinToken};
+use anser_proto::queries::pin::{PinAction, PinContents, PinObstacle, PinReply, PinToken};
+use anser_proto::queries::snapshot::{Cut, NoCut, Pin, SnapshotReply, SnapshotRequest};
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::snapshot::{Cut, NoCut, Pin, SnapshotReply, SnapshotRequest};
 use anser_proto::{Body, Envelope};
 
 const BANK: KeyspaceId = KeyspaceId(2);

@@ -6,9 +6,9 @@ use anser_machine::{Count, Event, TicketEnd};
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::{Key, Level, RingVersion};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::gossip::PeerState;
+use anser_proto::queries::watch::{TICKETS_MAX, Ticket, WaitRequest, WatchSelection};
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::watch::{TICKETS_MAX, Ticket, WaitRequest, WatchSelection};
 use anser_proto::{Body, Envelope, OpId, Refusal};
 
 const ARMED: Body = Body::Replicated(ReplicaReply::Armed);

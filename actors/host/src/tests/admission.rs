@@ -3,11 +3,11 @@
 use super::*;
 use crate::admission::{Decision, GOSSIP_QUEUED_MAX, MailboxAdmission, URGENT_QUEUED_MAX};
 use anser_model::{KeyspaceId, PartitionId};
-use anser_proto::gossip::Gossip;
-use anser_proto::pin::{PinAction, PinRequest, PinToken};
-use anser_proto::relay::Relay;
+use anser_proto::queries::pin::{PinAction, PinRequest, PinToken};
+use anser_proto::queries::watch::{WaitRequest, WatchSelection};
+use anser_proto::quorum::gossip::Gossip;
+use anser_proto::quorum::relay::Relay;
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
-use anser_proto::watch::{WaitRequest, WatchSelection};
 
 #[test]
 fn full_mailbox_rejects_requests_as_busy_and_stays_bounded() {

@@ -10,7 +10,7 @@
 
 use anser_model::RingVersion;
 use anser_model::ring::JoinRefusal;
-use anser_proto::join::{JoinReply, JoinStatus};
+use anser_proto::quorum::join::{JoinReply, JoinStatus};
 
 /// The rounds of requests in which a cluster must make itself known. They outlast the silence after which the
 /// driver stops admitting an applicant. Rounds are counted instead of time, since a paused node asks nobody.

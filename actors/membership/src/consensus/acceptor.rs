@@ -8,7 +8,7 @@ use super::Consensus;
 use crate::context::{Context, ReplyTo};
 use anser_model::RingVersion;
 use anser_model::ring::Record;
-use anser_proto::gossip::{Gossip, RingBallot};
+use anser_proto::quorum::gossip::{Gossip, RingBallot};
 use bytes::Bytes;
 
 impl Consensus {

@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use anser_model::ring::Record;
 use anser_model::{Member, NodeId, RingVersion};
 use anser_proto::Tick;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 use bytes::Bytes;
 
 /// The interval between queries to the voters that have not answered.

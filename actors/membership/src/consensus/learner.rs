@@ -17,7 +17,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 use bytes::Bytes;
 
 /// The most records of one push that are examined.

@@ -5,7 +5,7 @@
 
 use alloc::collections::VecDeque;
 use anser_proto::Tick;
-use anser_proto::gossip::RingBallot;
+use anser_proto::quorum::gossip::RingBallot;
 
 /// The timeout while votes are quick.
 const TIMEOUT_US_MIN: u64 = 1_000_000;

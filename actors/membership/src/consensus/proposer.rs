@@ -22,7 +22,7 @@ use anser_machine::{Count, MemberRefusal};
 use anser_model::NodeId;
 use anser_model::ring::{Change, ChangeError, ChangeId, ClusterEvent, Electorate, Record, Requester};
 use anser_proto::admin::{AdminReply, AttributedChange, NotChanged};
-use anser_proto::gossip::{Gossip, RingBallot};
+use anser_proto::quorum::gossip::{Gossip, RingBallot};
 use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
 

@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use anser_machine::SlotName;
 use anser_model::ring::{Record, RecordDelta};
 use anser_model::{NodeId, RingVersion};
-use anser_proto::gossip::{Gossip, RingBallot};
+use anser_proto::quorum::gossip::{Gossip, RingBallot};
 use bytes::Bytes;
 use core::cell::OnceCell;
 

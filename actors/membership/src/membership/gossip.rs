@@ -5,8 +5,8 @@ use crate::context::{Context, ReplyTo};
 use crate::topology::ApplicantIntent;
 use anser_machine::Fact;
 use anser_model::{Member, RingVersion};
-use anser_proto::gossip::{DirectoryMark, Gossip, RememberedMark};
-use anser_proto::join::JoinReply;
+use anser_proto::quorum::gossip::{DirectoryMark, Gossip, RememberedMark};
+use anser_proto::quorum::join::JoinReply;
 use anser_proto::{Role, Version};
 
 impl Components {

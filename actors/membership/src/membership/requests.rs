@@ -22,8 +22,8 @@ use anser_proto::admin::{
 use anser_proto::client::{
     ClientReply, ClientRequest, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
 };
-use anser_proto::gossip::PeerState;
-use anser_proto::sync::MerkleTreeName;
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::sync::MerkleTreeName;
 use anser_proto::{Body, Capability, Refusal, Version};
 
 impl Components {

@@ -8,7 +8,7 @@ use anser_machine::{DirectoryTrust, Fact};
 use anser_model::ring::Record;
 use anser_model::{DirectoryId, NodeId, RingVersion};
 use anser_proto::Tick;
-use anser_proto::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
+use anser_proto::quorum::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
 
 /// The longest wait for the members' answers. A member that is unreachable cannot join a quorum either.
 pub(super) const CHECK_TIMEOUT_MS: u64 = 3000;

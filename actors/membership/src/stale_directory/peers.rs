@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::ring::VoteStatus;
 use anser_model::{DirectoryId, Member, NodeId};
-use anser_proto::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
+use anser_proto::quorum::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
 
 /// The number of replaced directories that are remembered per node. No operator restores an older one.
 const REPLACED_MAX: usize = 8;

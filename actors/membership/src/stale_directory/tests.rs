@@ -6,7 +6,7 @@ use anser_machine::DirectoryTrust;
 use anser_model::ring::VoteStatus;
 use anser_model::{DirectoryId, Member, NodeId};
 use anser_proto::Tick;
-use anser_proto::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
+use anser_proto::quorum::gossip::{DirectoryCheck, DirectoryMark, RememberedMark};
 
 const DIRECTORY: DirectoryId = DirectoryId([1; 16]);
 const OTHER: DirectoryId = DirectoryId([2; 16]);

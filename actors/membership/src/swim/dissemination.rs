@@ -13,7 +13,7 @@ use super::{Swim, is_up};
 use crate::context::{Context, ReplyTo};
 use alloc::vec::Vec;
 use anser_model::NodeId;
-use anser_proto::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
+use anser_proto::quorum::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
 
 /// The limit for sending and for receiving. This many rumours fit one frame of the control lane.
 pub(super) const RUMOURS_PER_PUSH_PULL_MAX: usize = 512;

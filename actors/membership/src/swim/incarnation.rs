@@ -3,7 +3,7 @@
 //! Invariants: an incarnation is durable before it is announced, so a restart never reuses one that peers
 //! remember. At most one save is in flight.
 
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 
 #[derive(Debug, Default)]
 pub(super) struct Incarnation {

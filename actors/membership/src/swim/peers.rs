@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use anser_machine::{PeerView, Peers, Random};
 use anser_model::NodeId;
 use anser_proto::Tick;
-use anser_proto::gossip::{PeerState, Rumour};
+use anser_proto::quorum::gossip::{PeerState, Rumour};
 use core::net::SocketAddr;
 
 /// The size limit of the table while there is no ring record. It also limits the size of a cluster that a

@@ -7,7 +7,7 @@ use super::{Swim, is_dead};
 use crate::context::{Context, ReplyTo};
 use anser_model::NodeId;
 use anser_proto::OpId;
-use anser_proto::gossip::{Gossip, PeerState, RememberedMark, Rumour};
+use anser_proto::quorum::gossip::{Gossip, PeerState, RememberedMark, Rumour};
 
 /// The number of peers that are asked to probe a silent target.
 const INDIRECT_PROBES: usize = 3;

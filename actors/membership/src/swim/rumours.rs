@@ -7,7 +7,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::NodeId;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 
 /// Higher incarnations are ignored, so that every accepted rumour can be refuted.
 pub(super) const INCARNATION_MAX: u64 = u64::MAX / 2;

@@ -3,7 +3,7 @@
 use super::harness::{address, member, probe};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, SlotName};
-use anser_proto::gossip::{Gossip, PeerState, Rumour};
+use anser_proto::quorum::gossip::{Gossip, PeerState, Rumour};
 use std::net::SocketAddr;
 
 /// The address and incarnation that the node gossips about itself.

@@ -10,8 +10,8 @@ use anser_model::ring::{
     MemberState, NamePattern, Record,
 };
 use anser_proto::admin::{AdminReply, AdminRequest, Departure};
-use anser_proto::gossip::Gossip;
-use anser_proto::join::{JoinReply, JoinRequest, JoinStatus};
+use anser_proto::quorum::gossip::Gossip;
+use anser_proto::quorum::join::{JoinReply, JoinRequest, JoinStatus};
 use anser_proto::{Body, Tick, Version};
 use core::num::NonZeroU16;
 use std::sync::Arc;

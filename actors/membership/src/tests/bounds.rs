@@ -7,7 +7,7 @@ use crate::swim::inspect::{PROBES_MAX, RUMOURS_PER_PUSH_PULL_MAX, UNLISTED_PEERS
 use anser_machine::Effect;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX};
-use anser_proto::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
+use anser_proto::quorum::gossip::{Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, Rumour};
 use anser_proto::{OpId, Tick, TrafficClass};
 use bytes::BytesMut;
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@ use anser_machine::{DirectoryTrust, Event, Fact, ReplicaSummary, SlotName};
 use anser_model::PartitionId;
 use anser_model::ring::{Change, MemberChange, MemberChanges, MemberState, Record};
 use anser_proto::admin::AdminRequest;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::{Body, OpId};
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -54,7 +54,7 @@ fn restarted_node_refutes_a_death_rumour_with_a_higher_incarnation() {
     let other = cluster.ids[1];
     cluster.stop(victim);
     assert!(cluster.run_until(5000, |c| c.all_agree(PeerState::Dead, &[victim])));
-    let rumour = anser_proto::gossip::Rumour {
+    let rumour = anser_proto::quorum::gossip::Rumour {
         node: victim,
         address: address(0),
         incarnation: 100,

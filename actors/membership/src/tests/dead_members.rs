@@ -7,9 +7,9 @@ use anser_machine::{Effect, Event, Fact};
 use anser_model::ring::{DiskUsage, Guard, MemberState, MoveProgress, Record};
 use anser_model::{ClusterId, DirectoryId, NodeId, RingVersion};
 use anser_proto::Version;
-use anser_proto::gossip::{Gossip, PeerState};
+use anser_proto::quorum::gossip::{Gossip, PeerState};
+use anser_proto::quorum::sync::MemberCondition;
 use anser_proto::risk::RiskReport;
-use anser_proto::sync::MemberCondition;
 use std::sync::Arc;
 
 const REPLACE_AFTER_MS: u64 = 10_000;

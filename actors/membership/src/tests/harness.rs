@@ -12,8 +12,8 @@ use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, Rost
 use anser_model::{ClusterId, DirectoryId, Member, NodeId, RingVersion};
 use anser_proto::admin::AdminRequest;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX};
-use anser_proto::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
-use anser_proto::join::JoinStatus;
+use anser_proto::quorum::gossip::{DirectoryMark, Gossip, PeerState, RememberedMark, Rumour};
+use anser_proto::quorum::join::JoinStatus;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, TrafficClass, Version};
 use bytes::{Bytes, BytesMut};
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@ use crate::consensus::inspect::recipients;
 use anser_machine::{Effect, Fact};
 use anser_model::ring::Record;
 use anser_model::{NodeId, RingVersion};
-use anser_proto::gossip::{Gossip, PeerState};
+use anser_proto::quorum::gossip::{Gossip, PeerState};
 use std::collections::BTreeSet;
 
 /// Enough for a record that is sent as a delta.

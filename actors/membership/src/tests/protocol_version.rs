@@ -6,7 +6,7 @@ use super::steps::RING;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback};
 use anser_model::ring::MemberState;
 use anser_proto::Version;
-use anser_proto::gossip::{Gossip, PeerState};
+use anser_proto::quorum::gossip::{Gossip, PeerState};
 
 pub(super) fn handshake(alone: &mut SingleNode, n: usize, version: Version) -> Vec<Effect> {
     alone.event(Event::Fact(Fact::PeerProtocol { node: member(n).node, version }))

@@ -8,7 +8,7 @@ use anser_machine::{DiskRequest, Effect, Event, Fact, SlotName};
 use anser_model::{DirectoryId, Member};
 use anser_proto::Body;
 use anser_proto::admin::{AdminReply, AdminRequest};
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 
 const PATH: &str = "/data.aside-1";
 

@@ -7,7 +7,7 @@ use super::steps::{PEERS, RING, init_request, replies};
 use anser_machine::{DiskRequest, Effect, Fact, SlotName};
 use anser_model::{ClusterId, RingVersion};
 use anser_proto::admin::AdminReply;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 use anser_proto::{Body, Refusal, Version};
 
 fn saves_ring(effects: &[Effect]) -> bool {

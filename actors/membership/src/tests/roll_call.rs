@@ -4,7 +4,7 @@ use super::harness::{genesis, member};
 use crate::RollCall;
 use crate::slots::RingSlot;
 use anser_model::RingVersion;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 use anser_proto::{Body, Refusal, Version};
 
 const NO_RECORD: RingVersion = RingVersion(0);

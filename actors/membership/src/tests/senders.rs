@@ -7,8 +7,8 @@ use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId, ClusterSpec, Record, RecordDelta};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
-use anser_proto::gossip::{Gossip, PeerState, RingBallot};
-use anser_proto::join::JoinReply;
+use anser_proto::quorum::gossip::{Gossip, PeerState, RingBallot};
+use anser_proto::quorum::join::JoinReply;
 use anser_proto::{Body, Refusal, Version};
 
 const MEMBER: usize = 1;

@@ -6,7 +6,7 @@ use crate::{MemberConfig, Membership};
 use anser_machine::{Effect, Event, Feedback, Machine, Now, Outbox, SlotName};
 use anser_model::ring::{MemberState, Record};
 use anser_model::{NodeId, RingVersion};
-use anser_proto::gossip::{Gossip, PeerState, Rumour};
+use anser_proto::quorum::gossip::{Gossip, PeerState, Rumour};
 use anser_proto::{Body, Envelope, OpId, Tick};
 use bytes::Bytes;
 use std::net::SocketAddr;

@@ -12,7 +12,7 @@ use anser_model::ring::{NodeName, Record};
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
-use anser_proto::gossip::{DirectoryCheck, DirectoryMark, Gossip, PeerState, RememberedMark};
+use anser_proto::quorum::gossip::{DirectoryCheck, DirectoryMark, Gossip, PeerState, RememberedMark};
 use anser_proto::{Body, Envelope, OpId, Refusal, Tick};
 use bytes::Bytes;
 

@@ -4,7 +4,7 @@ use super::harness::{Cluster, gossip_event, member};
 use anser_machine::{Event, Fact};
 use anser_model::NodeId;
 use anser_proto::OpId;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 
 fn upgraded(seed: u64) -> Cluster {
     let mut cluster = Cluster::initialized(3, seed);

@@ -17,7 +17,7 @@ use anser_machine::{Count, MemberRefusal};
 use anser_model::NodeId;
 use anser_model::ring::{JoinRefusal, Record, RosterEntry};
 use anser_proto::Tick;
-use anser_proto::join::{JoinReply, JoinStatus};
+use anser_proto::quorum::join::{JoinReply, JoinStatus};
 
 /// The most applicants that are tracked. Refused ones make room for the others.
 pub(crate) const APPLICANTS_MAX: usize = 256;

@@ -10,7 +10,7 @@ use alloc::collections::BTreeMap;
 use anser_model::ring::Record;
 use anser_model::{DirectoryId, Member, NodeId, RingVersion};
 use anser_proto::Tick;
-use anser_proto::gossip::Gossip;
+use anser_proto::quorum::gossip::Gossip;
 
 /// The longest time for which new moves wait for the confirmations of an exclusion.
 const MOVES_WAIT_MS_MAX: u64 = 5_000;

@@ -1,9 +1,9 @@
 //! A request for one page of key states: its admission, its bounds and its reply.
 
-use super::admission::{admit_listing, admit_transfer, check_intact};
-use super::changes::ChangeFilter;
-use super::listing;
-use super::pins::{UnreadablePin, admit_read};
+use crate::feed::changes::ChangeFilter;
+use crate::queries::listing;
+use crate::queries::pins::{UnreadablePin, admit_read};
+use crate::quorum::admission::{admit_listing, admit_transfer, check_intact};
 use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::shard::assignment::ShardAssignment;
@@ -16,11 +16,11 @@ use anser_model::ring::KeyPosition;
 use anser_model::state::BadState;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::Refusal;
-use anser_proto::pin::PinToken;
-use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
+use anser_proto::queries::pin::PinToken;
+use anser_proto::queries::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
+use anser_proto::queries::scan::{KeySelection, ListKeys};
+use anser_proto::quorum::sync::KeyRange;
 use anser_proto::replicate::{HolePage, KeySet, KeySpan, PageEntry, PageKey, ReadHole, ReplicaReply};
-use anser_proto::scan::{KeySelection, ListKeys};
-use anser_proto::sync::KeyRange;
 use anser_storage::{EntryPage, Scan, StoreKey, Stored, hash_of_key};
 use bytes::Bytes;
 

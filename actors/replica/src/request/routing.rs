@@ -1,19 +1,19 @@
 //! Routes the requests of scans, snapshots and change feeds to the readers whose limits apply to them.
 
 use super::ShardRequests;
-use super::changes::ChangeFilter;
-use super::lookups::{LookupRequest, LookupTarget};
 use super::page::PageRequest;
-use super::pins;
+use crate::feed::changes::ChangeFilter;
+use crate::feed::lookups::{LookupRequest, LookupTarget};
+use crate::queries::pins;
 use crate::requester::Requester;
 use crate::shard::Shard;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox, PinEnd};
 use anser_model::merkle::TreeId;
-use anser_proto::changes::{ChangeListing, ListChanges, LookUpChanges};
-use anser_proto::pin::{PinAction, PinReply};
-use anser_proto::range::KeyBounds;
+use anser_proto::feed::changes::{ChangeListing, ListChanges, LookUpChanges};
+use anser_proto::queries::pin::{PinAction, PinReply};
+use anser_proto::queries::range::KeyBounds;
 use anser_proto::replicate::ReplicaReply;
 
 impl ShardRequests {

@@ -8,16 +8,16 @@
 //! and waiting scans are bounded.
 
 use super::page::{Bounds, PageFilter, PageRequest, partition_end};
-use super::pins::{UnreadablePin, fail_read};
-use super::throttle::ScanThrottle;
-use crate::recovery::on_corruption;
+use crate::damage::holes::on_corruption;
+use crate::queries::pins::{UnreadablePin, fail_read};
+use crate::queries::throttle::ScanThrottle;
 use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::span;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use anser_machine::{Damage, FetchId, Now, Outbox};
-use anser_proto::pin::PinToken;
+use anser_proto::queries::pin::PinToken;
 use anser_proto::replicate::KeySpan;
 use anser_proto::{Refusal, Tick};
 use anser_storage::{BlockRange, Scan, ScanStep, StoreKey, Stored};

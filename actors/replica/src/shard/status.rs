@@ -5,7 +5,7 @@
 //!
 //! Invariant: a lost partition serves again only once the slot durably says that it is rebuilt.
 
-mod feeds;
+pub(crate) mod feed;
 mod holes;
 pub(super) mod offline;
 mod slot;
@@ -25,8 +25,8 @@ use anser_model::ring::MoveProgress;
 use anser_model::{DirectoryId, PartitionId};
 use anser_storage::Engine;
 use bytes::Bytes;
-use feeds::FeedStatus;
-pub(super) use feeds::HORIZON_STEPS;
+use feed::FeedStatus;
+pub(super) use feed::HORIZON_STEPS;
 use holes::Holes;
 pub(crate) use holes::{HoleId, LostKeys};
 use slot::{Slot, SlotV1, SlotV2};

@@ -3,7 +3,7 @@
 
 use super::repair::{next_range_request, range};
 use super::*;
-use anser_proto::sync::{MerkleTreeName, SyncReply, SyncRequest};
+use anser_proto::quorum::sync::{MerkleTreeName, SyncReply, SyncRequest};
 
 const HOUR_MS: u64 = 3_600_000;
 /// Free space that leaves room for more than compaction.

@@ -7,9 +7,9 @@ use super::listings::all_of;
 use super::*;
 use anser_model::PartitionId;
 use anser_proto::Version;
-use anser_proto::changes::{ChangeListing, ListChanges, LookUpChanges, PollShard, ShardChanges};
 use anser_proto::checkpoint::Checkpoint;
-use anser_proto::scan::WantedStates;
+use anser_proto::feed::changes::{ChangeListing, ListChanges, LookUpChanges, PollShard, ShardChanges};
+use anser_proto::queries::scan::WantedStates;
 
 const RETENTION_MS: u64 = 16_000;
 

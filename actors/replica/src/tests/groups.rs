@@ -4,8 +4,8 @@ use super::listings::all_of;
 use super::repair::{next_range_request, range, request_repair, request_repair_from};
 use super::*;
 use anser_model::merkle::short;
-use anser_proto::range::{Boundary, KeyBounds, ListRange, RangeListing};
-use anser_proto::sync::{MerkleTreeName, SyncReply};
+use anser_proto::queries::range::{Boundary, KeyBounds, ListRange, RangeListing};
+use anser_proto::quorum::sync::{MerkleTreeName, SyncReply};
 
 /// A shard of a grouped keyspace, with this many keys in the group `g`.
 pub fn with_group(config: ReplicaConfig, keys: usize) -> Bench {

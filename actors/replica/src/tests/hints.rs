@@ -3,7 +3,7 @@
 use super::slow_pages::accepts_fence;
 use super::*;
 use anser_machine::Lsn;
-use anser_proto::sync::MerkleTreeName;
+use anser_proto::quorum::sync::MerkleTreeName;
 
 /// A fallback node that stores a hint, and the hint's key.
 fn with_hint() -> (Bench, String) {

@@ -3,7 +3,7 @@
 use super::groups::with_group;
 use super::*;
 use anser_model::group::{GroupRange, KeyGroup};
-use anser_proto::watch::{
+use anser_proto::queries::watch::{
     Arm, Follow, JOURNAL_KEY_BYTES_MAX, JOURNAL_KEYS_MAX, JOURNAL_LIFE_MS, JournalExcerpt, JournalPosition,
     WatchSelection,
 };

@@ -3,7 +3,7 @@
 use super::scans::with_pages;
 use super::*;
 use anser_model::PartitionId;
-use anser_proto::scan::{KeyListing, KeySelection, LARGE_STATE_BYTES, ListKeys, WantedStates};
+use anser_proto::queries::scan::{KeyListing, KeySelection, LARGE_STATE_BYTES, ListKeys, WantedStates};
 
 /// Two keys with the same partition and position in [`ring`].
 const COLLIDING: [&str; 2] = ["k167014", "k25015"];

@@ -13,11 +13,11 @@ mod waiters;
 
 use super::rebuild::replacement_config;
 use super::*;
-use anser_model::operation::{self, Command, Condition, Expiry, Reply};
-use anser_model::pages::Pages;
 use anser_model::ring::{Placement, QuorumKind};
 use anser_model::state::register::{Ballot, ProposalId, ProposingReplica, Register, Request, Room, Verdict};
-use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
+use anser_model::types::operation::{self, Command, Condition, Expiry, Reply};
+use anser_model::types::pages::Pages;
+use anser_proto::consensus::register::{RegisterAction, RegisterReply, RegisterRequest};
 
 /// Makes the ring's keyspace linearizable.
 fn linearizable(mut ring: Record) -> Record {

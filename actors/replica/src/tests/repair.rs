@@ -1,7 +1,7 @@
 //! Anti-entropy repair against a scripted peer.
 
 use super::*;
-use anser_proto::sync::{MerkleTreeName, SyncReply, SyncRequest};
+use anser_proto::quorum::sync::{MerkleTreeName, SyncReply, SyncRequest};
 
 /// As the syncer of node `from`, requests a repair of a key's tree from node 2.
 pub fn request_repair(bench: &mut Bench, name: &str, from: u8) -> Vec<Answer> {
@@ -203,7 +203,7 @@ fn a_range_read_omits_keys_with_excluded_fingerprints() {
     bench.sync();
     let partition = bench.place(&key("k")).partition;
     let mut show = |except: Vec<u64>| {
-        let range = anser_proto::sync::KeyRange {
+        let range = anser_proto::quorum::sync::KeyRange {
             keyspace: KEYSPACE,
             from: 0,
             to: u32::MAX,

@@ -3,7 +3,7 @@
 use super::rebuild::{answer_with_empty_pages, page, rebuilding};
 use super::repair::{next_range_request, range, request_repair};
 use super::*;
-use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::quorum::sync::{SyncReply, SyncRequest};
 
 const IN_TRANSIT: Body = Body::Synced(SyncReply::PageInTransit);
 

@@ -7,9 +7,9 @@ mod tombstone_gc;
 mod writers;
 
 use super::*;
-use anser_model::operation::{Command, Expiry, KeyCommand, Reply, SetCommand};
 use anser_model::state::ExecutingReplica;
-use anser_proto::update::{Applied, ApplyCommands, Batch};
+use anser_model::types::operation::{Command, Expiry, KeyCommand, Reply, SetCommand};
+use anser_proto::types::update::{Applied, ApplyCommands, Batch};
 
 /// A shard with this ring, recovered from `disk`.
 fn started(config: ReplicaConfig, disk: FakeDisk, ring: Record) -> Bench {

@@ -4,8 +4,8 @@
 use super::*;
 use anser_machine::{LogRecord, Separation};
 use anser_model::merkle::short;
-use anser_proto::scan::WantedStates;
-use anser_proto::sync::KeyRange;
+use anser_proto::queries::scan::WantedStates;
+use anser_proto::quorum::sync::KeyRange;
 use anser_storage::conformance::table_store::MemoryTables;
 use anser_storage::store::{recovery, value_tables_of};
 use anser_storage::{StoreKey, fingerprint_of};

@@ -3,7 +3,7 @@
 use super::groups::with_group;
 use super::*;
 use anser_model::group::{GroupRange, KeyGroup};
-use anser_proto::watch::{Arm, SELECTION_BYTES_MAX, TICKETS_MAX, WatchSelection};
+use anser_proto::queries::watch::{Arm, SELECTION_BYTES_MAX, TICKETS_MAX, WatchSelection};
 
 const ARMED: Body = Body::Replicated(ReplicaReply::Armed);
 

@@ -51,8 +51,13 @@ fn a_rebuild_reads_every_replica_but_fetches_a_key_only_from_one_local_source() 
 #[test]
 fn a_lost_replica_lists_its_keys_only_to_itself() {
     let mut bench = in_two_dcs(replacement_config(1));
-    let range =
-        anser_proto::sync::KeyRange { keyspace: KEYSPACE, from: 0, to: u32::MAX, after: None, until: None };
+    let range = anser_proto::quorum::sync::KeyRange {
+        keyspace: KEYSPACE,
+        from: 0,
+        to: u32::MAX,
+        after: None,
+        until: None,
+    };
     let KeyLocation { partition, gc_generation, .. } = bench.place(&key("k"));
     let request = ReplicaRequest::ReadRange { partition, gc_generation, range, except: Vec::new() };
     let (seq, answers) = bench.ask(Header { from: 4, role: Role::Replica, ..Header::default() }, request);

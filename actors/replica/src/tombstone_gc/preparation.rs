@@ -8,10 +8,10 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_machine::{Now, Outbox};
-use anser_model::operation::{Command, KeyCommand};
 use anser_model::state::register::{Register, Request};
+use anser_model::types::operation::{Command, KeyCommand};
 use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId};
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
 /// The request that a dead state needs, if any.

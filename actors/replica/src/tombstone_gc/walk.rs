@@ -25,7 +25,7 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::DcName;
 use anser_model::{GcGeneration, KeyState, KeyspaceId, PartitionId, backoff};
 use anser_proto::client::Outcome;
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::replicate::{KeyLocation, PageEntry, PageKey, ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, OpId, Tick};
 use bytes::Bytes;

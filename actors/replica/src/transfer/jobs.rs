@@ -20,7 +20,7 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::{MoveProgress, Replicas};
 use anser_model::{Hlc, NodeId, PartitionId};
 use anser_proto::damage::HoleWait;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{KeySet, KeySpan, PageKey};
 use anser_proto::{Refusal, Tick};
 

@@ -10,8 +10,8 @@ use crate::shard::hashes::{UNKNOWN_HASH, children_of};
 use alloc::vec::Vec;
 use anser_model::Key;
 use anser_model::merkle::{FAN_OUT, MerkleTree, TreeId, short};
+use anser_proto::quorum::sync::KeyRange;
 use anser_proto::replicate::{NODES_MAX, PageEntry, ReplicaReply, ReplicaRequest};
-use anser_proto::sync::KeyRange;
 use anser_storage::fingerprint_of;
 
 /// Once more nodes than this differ on a level, the descent stops and the remaining keys are compared.

@@ -1,8 +1,8 @@
 //! The keys that one read asks a source for, and those of them that the source lacks too.
 
 use alloc::boxed::Box;
-use anser_model::pages::is_page_key;
 use anser_model::state::register::{Ballot, Register};
+use anser_model::types::pages::is_page_key;
 use anser_model::{GcGeneration, Hlc, KeyState};
 use anser_proto::replicate::{KeySet, KeySpan, PageEntry, ReadHole, ReplicaRequest};
 

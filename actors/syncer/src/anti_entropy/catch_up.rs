@@ -20,8 +20,8 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, Keyspace, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Tick;
-use anser_proto::catch_up::{CATCH_UP_REPAIRS_MAX, CatchUpRequest};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::catch_up::{CATCH_UP_REPAIRS_MAX, CatchUpRequest};
+use anser_proto::quorum::gossip::PeerState;
 
 /// The least interval between the starts of two passes with one subject (I-239).
 const PASS_INTERVAL_MS: u64 = 5_000;

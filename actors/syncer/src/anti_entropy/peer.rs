@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::{KeyspaceId, backoff};
 use anser_proto::Tick;
-use anser_proto::sync::{MerkleTreeName, ROOTS_MAX};
+use anser_proto::quorum::sync::{MerkleTreeName, ROOTS_MAX};
 use core::ops::Bound::{Excluded, Unbounded};
 
 /// The interval between rounds while all trees are equal.

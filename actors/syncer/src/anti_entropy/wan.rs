@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use anser_model::NodeId;
 use anser_model::merkle::TreeId;
 use anser_proto::Tick;
-use anser_proto::sync::SyncReply;
+use anser_proto::quorum::sync::SyncReply;
 
 /// The gateway's wait, in which a local peer can still report a backlog.
 const FIRST_TURN_MS: u64 = 500;

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use anser_machine::{Fact, Peers};
 use anser_model::NodeId;
 use anser_proto::Tick;
-use anser_proto::cut::{CutReport, UNREACHABLE_MEMBERS_MAX};
-use anser_proto::sync::SyncReply;
+use anser_proto::quorum::cut::{CutReport, UNREACHABLE_MEMBERS_MAX};
+use anser_proto::quorum::sync::SyncReply;
 
 #[derive(Debug, Default)]
 pub(super) struct CutTracker {

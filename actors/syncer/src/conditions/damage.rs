@@ -13,7 +13,7 @@ use anser_machine::{Fact, Peers, ReplicaSummary, damage_report};
 use anser_model::NodeId;
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::damage::{DAMAGED_MEMBERS_MAX, DamageReport};
-use anser_proto::sync::SyncReply;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::{Capability, Tick};
 use core::cmp::Reverse;
 

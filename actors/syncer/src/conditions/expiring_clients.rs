@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use anser_machine::{Fact, Peers};
 use anser_model::NodeId;
 use anser_proto::client::Outcome;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::risk::ExpiringClient;
-use anser_proto::sync::SyncReply;
 use anser_proto::{Capability, Tick};
 
 #[derive(Debug, Default)]

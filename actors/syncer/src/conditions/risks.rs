@@ -12,9 +12,9 @@ use anser_machine::{DiskSpace, Fact, Peers, SpaceLevel, TableSummary};
 use anser_model::NodeId;
 use anser_model::ring::DiskUsage;
 use anser_proto::Tick;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::risk::{CorruptionReport, GC_MEMBERS_MAX, GcPauseReport, RiskReport};
-use anser_proto::sync::SyncReply;
 
 /// An unchanged report is repeated after this many of the shortest intervals.
 const REPEAT_INTERVALS: u64 = 15;

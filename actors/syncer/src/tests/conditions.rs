@@ -2,7 +2,7 @@
 
 use super::*;
 use anser_machine::ReplicaSummary;
-use anser_proto::sync::MemberCondition;
+use anser_proto::quorum::sync::MemberCondition;
 
 /// A syncer with one live peer, and the last conditions that it has published.
 struct Rig {

@@ -1,7 +1,7 @@
 //! The exchange of the reports of partial cuts.
 
 use super::*;
-use anser_proto::cut::CutReport;
+use anser_proto::quorum::cut::CutReport;
 
 /// A syncer with one live peer, and the members whose reports it has last published.
 struct Rig {

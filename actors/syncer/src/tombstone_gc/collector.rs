@@ -13,7 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::GcPauseCause;
 use anser_model::{GcGeneration, Hlc, NodeId, RingVersion};
-use anser_proto::sync::{SyncReply, SyncRequest};
+use anser_proto::quorum::sync::{SyncReply, SyncRequest};
 use anser_proto::{Refusal, Tick};
 
 const STAGE_TIMEOUT_MS: u64 = 20_000;

@@ -3,7 +3,7 @@
 use crate::context::{Context, SyncRequester};
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_model::{GcGeneration, Hlc, RingVersion};
-use anser_proto::sync::SyncReply;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::{Body, Refusal, Tick};
 
 /// The most requests in flight.

@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use anser_machine::Fact;
 use anser_model::ring::{DcName, Record};
 use anser_model::{GcGeneration, Hlc, NodeId};
-use anser_proto::sync::SyncRequest;
+use anser_proto::quorum::sync::SyncRequest;
 
 pub(super) const QUESTION: SyncRequest = SyncRequest::Fence { gc_generation: GcGeneration(0), floor: Hlc(1) };
 

@@ -14,7 +14,7 @@ use crate::{ClientArgs, damage, output};
 use anser_client::ring::{NodeName, Warning};
 use anser_client::{Client, ClusterReply, KeyspaceName, Losses};
 use anser_model::NodeId;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};

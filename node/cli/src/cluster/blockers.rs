@@ -4,7 +4,7 @@
 use anser_client::ring::{Blocker, Ring};
 use anser_client::{Client, ClusterReply};
 use anser_model::ring::SiteOutage;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 
 /// The blockers that follow from the ring, and the full disks that live members report.
 pub(super) async fn find(client: &Client, cluster: &ClusterReply, ring: &Ring) -> Vec<Blocker> {

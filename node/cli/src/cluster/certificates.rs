@@ -14,7 +14,7 @@ use anser_model::ring::NodeName;
 use anser_proto::Capability;
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::certificate::{CertificateReport, RenewalState};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_quic::{ClientEndpoint, Credentials};
 use anyhow::{Context, bail, ensure};
 use futures_util::{StreamExt as _, stream};

@@ -6,7 +6,7 @@ use crate::failure::Failure;
 use anser_client::ring::{MemberChange, NodeName, Weight};
 use anser_client::{ClusterReply, HostPort, HostProfile};
 use anser_model::NodeId;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use std::str::FromStr;
 
 /// One requested topology change.

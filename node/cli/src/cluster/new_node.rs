@@ -7,7 +7,7 @@ use anser_client::{Client, ClusterReply, HostPort, HostProfile};
 use anser_model::ring::Record;
 use anser_proto::Version;
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_quic::{ClientConnection, ClientEndpoint, Credentials};
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use anser_client::{Client, ClusterReply};
 use anser_model::NodeId;
 use anser_model::ring::{DcName, LiveReplicas, SiteOutage};
 use anser_node::runtime::{DiskDamage, MemberRisks, PartialCuts, Risk, RiskContext};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::risk::ComingRemoval;
 use serde::Serialize;
 use std::collections::BTreeMap;

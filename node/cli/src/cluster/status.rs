@@ -140,7 +140,7 @@ mod tests {
     use anser_client::MemberView;
     use anser_model::ring::{DcName, NodeName, ZoneName};
     use anser_model::{NodeId, RingVersion};
-    use anser_proto::gossip::PeerState;
+    use anser_proto::quorum::gossip::PeerState;
 
     fn cluster() -> ClusterReply {
         let member = |name: &str, id: u8, state| MemberView {

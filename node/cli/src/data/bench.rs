@@ -91,7 +91,7 @@ impl BenchArgs {
         }
         let client = self.client.within(self.timeout).connect().await.map_err(at)?;
         let mut warnings = FailoverWarnings::of(&client);
-        super::preflight::require_keyspace(&client, &self.keyspace).await.map_err(at)?;
+        crate::bulk::preflight::require_keyspace(&client, &self.keyspace).await.map_err(at)?;
         let bench = Bench::new(client, &self).map_err(at)?;
         version::note_if_unoptimized();
         if self.load {

@@ -2,8 +2,8 @@
 //!
 //! Deliberately absent: saving the cursor. Only the reader of the output knows when it has applied a batch.
 
-use super::backup_file::BackupPart;
 use super::lines::{write_failure, write_json};
+use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
 use crate::output::json;
 use crate::{ClientArgs, output, parse};

@@ -7,7 +7,7 @@ use crate::parse::{self, KEYSPACE_DEFAULT};
 use crate::{ClientArgs, output};
 use anser_client::scan::{Cursor, Scan};
 use anser_client::{Client, ErrorKind, KeyspaceName, Level};
-use anser_model::pages::PAGE_KEY_PREFIX;
+use anser_model::types::pages::PAGE_KEY_PREFIX;
 use indicatif::ProgressBar;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, Write};

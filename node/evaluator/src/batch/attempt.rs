@@ -17,9 +17,9 @@ use super::guesses::{Guesses, LoadError, part};
 use super::host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope};
 use super::interruption::Interruption;
 use anser_model::Key;
-use anser_model::operation::{Environment, Image, PieceCommand, Reply, TransactionCommand};
+use anser_model::types::operation::{Environment, Image, PieceCommand, Reply, TransactionCommand};
 use anser_proto::Tick;
-use anser_proto::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
 use std::collections::BTreeSet;
 use std::time::Duration;
 

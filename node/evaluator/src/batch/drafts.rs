@@ -6,8 +6,8 @@
 use super::evaluation::BatchEvaluation;
 use super::guesses::Guesses;
 use anser_model::Key;
-use anser_model::operation::Command;
-use anser_proto::transaction::{DraftReplacement, TransactionDriver};
+use anser_model::types::operation::Command;
+use anser_proto::drivers::transaction::{DraftReplacement, TransactionDriver};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Drafts {

@@ -8,8 +8,8 @@ use super::host::{BatchCall, BatchHost, CallFailure, Evaluated};
 use crate::footprint::PageFaults;
 use crate::workspace::Workspace;
 use anser_model::Key;
-use anser_model::operation::{Command, Environment};
-use anser_proto::transaction::check_keys;
+use anser_model::types::operation::{Command, Environment};
+use anser_proto::consensus::limits::check_keys;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Only the writes of a single call may exceed this memory. More would delay the other calls, and bring them

@@ -1,10 +1,11 @@
 //! The interface between a batch and the gateway that performs its effects.
 
 use crate::workspace::{Workspace, WorkspaceLimits};
-use anser_model::operation::{Environment, Rejection, Reply};
+use anser_model::types::operation::{Environment, Rejection, Reply};
 use anser_model::{Hlc, Key};
 use anser_proto::Tick;
-use anser_proto::transaction::{Part, PartError, TransactionDriver, TransactionLimit};
+use anser_proto::consensus::limits::TransactionLimit;
+use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
 use std::time::Duration;
 
 /// A script, a move or an atomic block.

@@ -2,7 +2,7 @@
 
 use super::guesses::LoadError;
 use super::host::{CallFailure, CallOutcome};
-use anser_proto::transaction::RunEnding;
+use anser_proto::drivers::transaction::RunEnding;
 
 /// Why a run has stopped.
 pub(super) enum Interruption<E> {

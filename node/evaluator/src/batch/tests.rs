@@ -3,8 +3,8 @@
 mod host;
 
 use super::{CallFailure, CallOutcome};
-use anser_model::operation::Rejection;
-use anser_proto::transaction::TransactionLimit;
+use anser_model::types::operation::Rejection;
+use anser_proto::consensus::limits::TransactionLimit;
 use anser_resp::Frame;
 use host::Gateway;
 

@@ -2,10 +2,10 @@
 
 use crate::tests::{ENVIRONMENT, command, key, step};
 use crate::{LoadedKeys, Workspace, WorkspaceLimits};
-use anser_model::operation::{
+use anser_model::state::ExecutingReplica;
+use anser_model::types::operation::{
     Claimant, Command, Entry, Environment, GroupCommand, NewStreamId, Reply, StreamCommand, StreamId, execute,
 };
-use anser_model::state::ExecutingReplica;
 use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
 use bytes::Bytes;
 

@@ -44,7 +44,7 @@ use ring::digest::{SHA256, digest};
 use tokio_util::sync::CancellationToken;
 
 /// The size limit of a request's body. A transaction can write as much.
-const BODY_BYTES_MAX: usize = anser_proto::transaction::COMMAND_BYTES_MAX;
+const BODY_BYTES_MAX: usize = anser_proto::consensus::limits::COMMAND_BYTES_MAX;
 
 /// Run a batch
 ///

@@ -15,7 +15,7 @@ use crate::cause::Cause;
 use crate::store::{Scope, Store, StoreError};
 use anser_model::ring::Permission;
 use anser_model::{Key, KeyspaceName, Level};
-use anser_proto::retry::TIMEOUT_MAX;
+use anser_proto::drivers::retry::TIMEOUT_MAX;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, Method, header};

@@ -6,7 +6,7 @@
 use super::json_text::{Document, ValueJson};
 use anser_model::{DotAuthor, InstanceId, Key, KeyspaceName, NodeId};
 use anser_proto::client::{GetReceipt, PutReceipt, ShownVersion};
-use anser_proto::feed_read::FeedPosition;
+use anser_proto::feed::read::FeedPosition;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! weakens every tag, although the tag still names exactly one stored value.
 
 use super::problem::Problem;
-use anser_model::operation::{Condition, Revision};
+use anser_model::types::operation::{Condition, Revision};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use headers::{ETag, Header, IfNoneMatch};
 

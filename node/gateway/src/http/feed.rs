@@ -12,12 +12,12 @@ use super::query::parse_duration;
 use crate::cause::Cause;
 use crate::store::{Scope, StoreError};
 use anser_model::Level;
-use anser_proto::feed_driver::{
+use anser_proto::drivers::feed::{
     BadCursor, FeedDriver, FeedError, FeedOptions, FeedPart, FeedStart, FeedStep, RawBatch, RawChange,
 };
-use anser_proto::feed_read::{FeedReply, FeedRequest};
-use anser_proto::range::InvalidPage;
-use anser_proto::scan::KeyContent;
+use anser_proto::drivers::range::InvalidPage;
+use anser_proto::feed::read::{FeedReply, FeedRequest};
+use anser_proto::queries::scan::KeyContent;
 use axum::response::Response;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

@@ -7,7 +7,7 @@ use super::buffers::{Buffers, Charge};
 use super::json_text::{JsonBody, JsonText, ValueJson};
 use super::problem::Problem;
 use crate::time_slice::TimeSlice;
-use anser_model::operation::{Collection, Kind, StreamRecord};
+use anser_model::types::operation::{Collection, Kind, StreamRecord};
 use anser_proto::client::ShownVersion;
 use bytes::Bytes;
 

@@ -12,11 +12,11 @@ use super::openapi::{
 use super::problem::Problem;
 use crate::cause::Cause;
 use crate::store::{Scope, StoreError, Write};
-use anser_model::operation::{Condition, Reply, Revision};
 use anser_model::token::RevisionToken;
+use anser_model::types::operation::{Condition, Reply, Revision};
 use anser_model::{Level, VersionBody};
 use anser_proto::client::{ContextArg, GetReply, PutReceipt, PutReply, ShownVersion};
-use anser_proto::register::ExecuteReply;
+use anser_proto::consensus::register::ExecuteReply;
 use anser_proto::replace;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};

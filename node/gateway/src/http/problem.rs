@@ -4,9 +4,9 @@
 
 use crate::cause::{Cause, CauseForms};
 use crate::store::StoreError;
-use anser_model::operation::Revision;
+use anser_model::types::operation::Revision;
 use anser_proto::client::Failure;
-use anser_proto::mismatch::Mismatch;
+use anser_proto::consensus::mismatch::Mismatch;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};

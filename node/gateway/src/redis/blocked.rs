@@ -26,7 +26,7 @@ use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::lock::lock;
 use crate::store::{Keyspace, Scope, Store, StoreError};
-use anser_model::operation::{Command, Reply, StreamCommand, StreamId, StreamReply};
+use anser_model::types::operation::{Command, Reply, StreamCommand, StreamId, StreamReply};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::Envelope;
 use foldhash::HashMap;

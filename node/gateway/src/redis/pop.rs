@@ -9,7 +9,7 @@ use crate::redis::blocked::{ArrivalRank, OUTAGE_MAX, Places, PopKind, QueueDeman
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
-use anser_model::operation::{Command, ListCommand, Reply};
+use anser_model::types::operation::{Command, ListCommand, Reply};
 use anser_model::{Key, backoff};
 use anser_resp::{Blocking, Compound, Frame, Pop};
 use std::time::Duration;

@@ -29,7 +29,7 @@ use crate::redis::outcome;
 use crate::refusals::Refusals;
 use crate::store::{Abandonment, Keyspace, Persistence, Store, StoreError, WriteSet};
 use anser_model::Key;
-use anser_model::operation::{Command, Reply, Revision};
+use anser_model::types::operation::{Command, Reply, Revision};
 use anser_quic::LogLimiter;
 use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;

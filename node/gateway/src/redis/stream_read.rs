@@ -12,7 +12,7 @@ use crate::redis::pop::{self, AttemptTiming};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{Scope, StoreError};
 use anser_model::Key;
-use anser_model::operation::{Command, Reply};
+use anser_model::types::operation::{Command, Reply};
 use anser_resp::{Frame, PendingPages, StreamDelivery, StreamRead};
 use futures_util::future::join_all;
 use std::time::Duration;

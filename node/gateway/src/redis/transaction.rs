@@ -44,9 +44,9 @@ use crate::redis::session::pubsub::Audience;
 use crate::redis::session::{Session, SessionLimits, WatchState, Watched, unexpected_reply};
 use crate::store::{StoreError, transfer_time};
 use anser_model::Key;
-use anser_model::operation::{Command, KeyCommand, Reply};
 use anser_model::ring::Permission;
-use anser_proto::transaction::{KEYS_MAX, TransactionLimit};
+use anser_model::types::operation::{Command, KeyCommand, Reply};
+use anser_proto::consensus::limits::{KEYS_MAX, TransactionLimit};
 use anser_resp::{
     Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction, ScriptAction, TransactionAction,
 };

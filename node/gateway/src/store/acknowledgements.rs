@@ -7,7 +7,7 @@
 
 use super::{Executed, Keyspace, Persistence, Store, StoreDelivery, StoreError};
 use crate::auth::Caller;
-use anser_model::operation::{COMMANDS_MAX, Command, GroupCommand, StreamCommand};
+use anser_model::types::operation::{COMMANDS_MAX, Command, GroupCommand, StreamCommand};
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
 use std::cell::RefCell;
@@ -136,10 +136,10 @@ mod tests {
     use super::*;
     use crate::store::fake;
     use anser_model::RingVersion;
-    use anser_model::operation::{Reply, StreamId};
+    use anser_model::types::operation::{Reply, StreamId};
     use anser_proto::Body;
     use anser_proto::client::{ClientRequest, Failure, Outcome};
-    use anser_proto::register::ExecuteReply;
+    use anser_proto::consensus::register::ExecuteReply;
     use futures_util::future::join_all;
 
     /// Answers each command with its size, and refuses a request with more than `commands_max`.

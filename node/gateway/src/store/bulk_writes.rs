@@ -7,7 +7,7 @@
 //! Deliberately absent: lists, whose flushes write few pages.
 
 use crate::lock::lock;
-use anser_model::operation::{Command, Reply};
+use anser_model::types::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
 use std::hash::BuildHasher;

@@ -5,7 +5,7 @@ use crate::auth::Caller;
 use crate::cause::Cause;
 use anser_model::KeyspaceId;
 use anser_model::ring::{Permission, Record};
-use anser_proto::channel::{self, ChannelReply, ChannelRequest};
+use anser_proto::pubsub::{self, ChannelReply, ChannelRequest};
 use anser_proto::{Body, Refusal, Role};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ impl Store {
         needed: Permission,
     ) -> Result<(), StoreError> {
         self.authorize(caller, &keyspace.name, needed)?;
-        channel::check_cluster(self.catalogue().record()?)
+        pubsub::check_cluster(self.catalogue().record()?)
             .map_err(|why| StoreError::Refused(Cause::Unsupported, why.to_string()))
     }
 

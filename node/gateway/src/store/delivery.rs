@@ -3,8 +3,8 @@
 use super::{Keyspace, Persistence, StoreError};
 use crate::auth::Caller;
 use anser_model::Key;
-use anser_model::operation::Command;
-use anser_proto::retry::{OpError, RetryDriver, RetryKind};
+use anser_model::types::operation::Command;
+use anser_proto::drivers::retry::{OpError, RetryDriver, RetryKind};
 use std::time::Duration;
 use tokio::time::Instant;
 

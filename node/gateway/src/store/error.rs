@@ -5,11 +5,11 @@
 
 use crate::cause::Cause;
 use anser_model::KeyspaceName;
-use anser_model::operation::Rejection;
 use anser_model::ring::Permission;
+use anser_model::types::operation::Rejection;
 use anser_proto::client::Failure;
+use anser_proto::drivers::retry::{self, OpError};
 use anser_proto::objection::Objection;
-use anser_proto::retry::{self, OpError};
 use anser_resp::{ErrorClass, Frame};
 
 /// Why a request did not succeed. Nothing changed, except after [`StoreError::Unknown`].

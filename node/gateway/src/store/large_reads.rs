@@ -8,7 +8,7 @@
 //!
 //! Deliberately absent: strings, whose bytes are shared instead of copied element by element.
 
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, ELEMENT_OVERHEAD_BYTES, MapCommand, Reply, SetCommand, SortedSetCommand, Value,
 };
 use anser_model::{Key, KeyspaceId};

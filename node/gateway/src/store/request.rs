@@ -16,7 +16,7 @@ use anser_model::ring::Permission;
 use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::{Attempt, RetryRoute, RetryStep};
+use anser_proto::drivers::retry::{Attempt, RetryRoute, RetryStep};
 use anser_proto::{Body, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;

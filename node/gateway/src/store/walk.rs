@@ -6,7 +6,7 @@
 use crate::store::{Keyspace, PAGES_MAX, Scope, StoreError};
 use anser_model::PartitionId;
 use anser_model::key::KEY_BYTES_MAX;
-use anser_proto::scan::{KeySelection, ScannedKey};
+use anser_proto::queries::scan::{KeySelection, ScannedKey};
 use bytes::Bytes;
 use futures_util::future::join_all;
 

@@ -81,7 +81,7 @@ mod tests {
     use super::*;
     use anser_model::ring::{DcName, NodeName, ZoneName};
     use anser_model::{NodeId, RingVersion};
-    use anser_proto::gossip::PeerState;
+    use anser_proto::quorum::gossip::PeerState;
 
     const GOLDEN: &str = "{\"version\":1,\"seeds\":[\"a:1\"],\"cluster_id\":\"c\",\"ring_version\":5,\
                           \"members\":[{\"node\":\"07\",\"address\":\"127.0.0.1:1\"}]}\n";

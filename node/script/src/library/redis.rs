@@ -5,7 +5,7 @@ use crate::budget::Stop;
 use crate::cache::sha1_hex;
 use crate::session::{Called, CommandError, MissingFeature};
 use crate::{budget, convert};
-use anser_model::operation::Score;
+use anser_model::types::operation::Score;
 use anser_resp::{ErrorClass, ErrorReply, Frame, Protocol};
 use bytes::Bytes;
 use mlua::{Error, Lua, LuaString, MultiValue, Table, Value, Variadic};

@@ -3,7 +3,7 @@
 use super::*;
 use crate::SOURCE_BYTES_MAX;
 use anser_evaluator::Halt;
-use anser_model::operation::SetCommand;
+use anser_model::types::operation::SetCommand;
 
 #[test]
 fn scripts_are_cached_by_sha1_until_flushed() {

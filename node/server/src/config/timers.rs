@@ -24,7 +24,7 @@ pub struct TestingTimers {
 
 impl TestingTimers {
     const USUAL: TestingTimers = TestingTimers {
-        retry_window: anser_proto::retry::TIMEOUT_MAX,
+        retry_window: anser_proto::drivers::retry::TIMEOUT_MAX,
         disk_timeout: DISK_TIMEOUT,
         request_timeout: None,
     };

@@ -6,7 +6,7 @@
 use anser_machine::Peers;
 use anser_model::NodeId;
 use anser_model::ring::{MemberState, Record};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use metrics::gauge;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

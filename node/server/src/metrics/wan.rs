@@ -6,7 +6,7 @@ use anser_machine::Peers;
 use anser_model::NodeId;
 use anser_model::ring::{DcName, Record};
 use anser_proto::client::WanLinkReport;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_quic::ByteCounts;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};

@@ -5,12 +5,12 @@ use anser_machine::{ClockOffsets, DirectoryTrust, DiskSpace, GcPause, Peers, Rep
 use anser_model::ring::{HeldHealing, HeldRemoval, Record};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use anser_proto::Version;
-use anser_proto::cut::CutReport;
 use anser_proto::damage::DamageReport;
-use anser_proto::gossip::PeerState;
-use anser_proto::join::JoinStatus;
+use anser_proto::quorum::cut::CutReport;
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::join::JoinStatus;
+use anser_proto::quorum::sync::MemberCondition;
 use anser_proto::risk::RiskReport;
-use anser_proto::sync::MemberCondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

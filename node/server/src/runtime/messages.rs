@@ -9,8 +9,8 @@ use super::rebuild_progress::{Estimate, RebuildProgress};
 use anser_machine::{ClockOffsets, DirectoryTrust, Peers, ReplicaSummary};
 use anser_model::NodeId;
 use anser_model::ring::{Blocker, HeldRemoval, MemberState, Record, SiteOutage};
-use anser_proto::gossip::PeerState;
-use anser_proto::join::JoinStatus;
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::join::JoinStatus;
 use std::collections::BTreeSet;
 use std::time::Instant;
 

@@ -11,13 +11,13 @@ use crate::rng::SimRng;
 use anser_evaluator::batch::{BatchCall, BatchHost, CallOutcome, ErrorScope, Evaluated, Queues, run_alone};
 use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_machine::Now;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, Environment, Expiry, KeyCommand, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
 };
 use anser_model::{Hlc, Key, KeyspaceName};
 use anser_proto::Tick;
-use anser_proto::retry::{Cause, OpError};
-use anser_proto::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::drivers::retry::{Cause, OpError};
+use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
 use std::cell::{RefCell, RefMut};
 use std::pin::Pin;
 use std::rc::Rc;

@@ -8,7 +8,7 @@ use crate::oracle::streams::{STREAMS, StreamPlan, StreamUse, stream_key};
 use crate::rng::SimRng;
 use anser_evaluator::{Halt, Workspace};
 use anser_model::Key;
-use anser_model::operation::{Command, End, ListCommand, Reply};
+use anser_model::types::operation::{Command, End, ListCommand, Reply};
 
 /// Most steps of a program.
 const STEPS_MAX: usize = 3;

@@ -9,17 +9,17 @@ use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::Situation;
 use crate::rng::SimRng;
 use anser_machine::Now;
-use anser_model::operation::{Command, Reply};
 use anser_model::state::register::{
     ASKING_MS_MAX, Request, RequestExtension, commits_block, hands_over_data,
 };
+use anser_model::types::operation::{Command, Reply};
 use anser_model::{Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::register::{ExecuteReply, ExecuteRequest};
-use anser_proto::retry::{
+use anser_proto::consensus::register::{ExecuteReply, ExecuteRequest};
+use anser_proto::drivers::retry::{
     Attempt, ConfirmationQueue, DueConfirmations, OpError, RetryDriver, RetryKind, RetryRoute, RetryStep,
 };
-use anser_proto::transaction::{Part, PartError};
+use anser_proto::drivers::transaction::{Part, PartError};
 use anser_proto::{Body, Capability, Tick, Version};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -4,7 +4,7 @@ use crate::oracle::expiring::{DISTANT_MS, ExpiringValue, KeyUse};
 use crate::rng::SimRng;
 use anser_evaluator::{Halt, KeyStep, Workspace};
 use anser_model::Key;
-use anser_model::operation::{Command, KeyCommand, Reply};
+use anser_model::types::operation::{Command, KeyCommand, Reply};
 use bytes::Bytes;
 
 /// Most random commands of a script.

@@ -4,7 +4,7 @@
 use super::requests::{Asking, Wiring, join_all, send};
 use crate::oracle::job_queues::{QueueEnding, QueueIntent};
 use anser_model::Key;
-use anser_proto::transaction::Part;
+use anser_proto::drivers::transaction::Part;
 use std::cell::RefCell;
 use std::time::Duration;
 

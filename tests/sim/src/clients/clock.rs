@@ -1,7 +1,7 @@
 //! A client's machine clocks, and the SDK's [`ClientClock`] that runs on them.
 
 use crate::kernel::{MS, true_wall_ms};
-use anser_proto::client_clock::{ClientClock, ClockSample, Reading, Timestamp};
+use anser_proto::drivers::client_clock::{ClientClock, ClockSample, Reading, Timestamp};
 
 /// The clocks of one client.
 #[derive(Debug)]

@@ -6,11 +6,11 @@ use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::oracle::ledgers::CallHistory;
 use crate::oracle::streams::{STREAMS, StreamPlan, StreamUse, queue_key, stream_key};
 use crate::rng::SimRng;
-use anser_model::operation::{
+use anser_model::state::register::Request;
+use anser_model::types::operation::{
     Age, Claim, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, MemberRange, Presence,
     Revision, Score, SortedSetCommand, TransactionCommand, TransactionId,
 };
-use anser_model::state::register::Request;
 use anser_model::{Hlc, Key};
 use bytes::Bytes;
 use std::collections::VecDeque;

@@ -1,7 +1,7 @@
 //! The attempts of a client's request in flight, in every workload.
 
 use anser_model::{Key, KeyspaceName};
-use anser_proto::retry::{RetryDriver, RetryKind, RetryRoute};
+use anser_proto::drivers::retry::{RetryDriver, RetryKind, RetryRoute};
 use std::time::Duration;
 
 /// A key of a linearizable keyspace.

@@ -4,7 +4,7 @@ use crate::oracle::Oracle;
 use crate::oracle::feeds::{KeyAtStart, MirroredKey};
 use anser_model::KeyspaceId;
 use anser_model::ring::DcName;
-use anser_proto::feed_driver::{FeedCall, FeedDriver, FeedPart, FeedSource};
+use anser_proto::drivers::feed::{FeedCall, FeedDriver, FeedPart, FeedSource};
 use std::collections::BTreeMap;
 
 /// A consumer. Its mirror and its cursor survive its crashes.

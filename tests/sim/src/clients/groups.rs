@@ -7,7 +7,8 @@ use crate::rng::SimRng;
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::{Key, KeyspaceId, KeyspaceName};
 use anser_proto::client::ClientRequest;
-use anser_proto::watch::{RangeWatcher, WatchMarker, WatchSelection, WatchSteps, Watcher};
+use anser_proto::drivers::watch::{RangeWatcher, WatchMarker, WatchSteps, Watcher};
+use anser_proto::queries::watch::WatchSelection;
 use std::collections::BTreeSet;
 
 /// Bounds that lie between keys.

@@ -9,11 +9,11 @@ use crate::oracle::job_queues::{QUEUES, QueueIntent};
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::rng::SimRng;
 use anser_model::RequestId;
-use anser_model::operation::{Command, End, ListCommand};
 use anser_model::state::register::KEPT_BYTES_PER_RECEIVER_MAX;
+use anser_model::types::operation::{Command, End, ListCommand};
 use anser_proto::client::Failure;
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::objection::Objection;
-use anser_proto::retry::Attempt;
 use bytes::Bytes;
 
 pub(crate) const BUSY_QUEUE: usize = 0;

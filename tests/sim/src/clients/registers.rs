@@ -6,7 +6,7 @@
 use super::Client;
 use crate::kernel::MS;
 use crate::profile::Profile;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, Condition, Expiry, KeyCommand, Presence, Revision, StringCommand, Value,
 };
 use anser_model::{Hlc, RequestId};

@@ -3,7 +3,7 @@
 
 use anser_model::ring::DcName;
 use anser_model::{KeyspaceName, NodeId};
-use anser_proto::site::{HomeQuery, SiteChoice, SiteRequest};
+use anser_proto::drivers::site::{HomeQuery, SiteChoice, SiteRequest};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state that the clients of one data centre share.

@@ -2,8 +2,9 @@
 
 use crate::oracle::snapshots::{RoundMirror, SnapshotContents};
 use anser_model::{Key, KeyspaceId, PartitionId};
-use anser_proto::range::Boundary;
-use anser_proto::snapshot::{ContentReader, Cut, ExactResolver, Resolver, SnapshotRequest};
+use anser_proto::drivers::snapshot::{ContentReader, ExactResolver, Resolver};
+use anser_proto::queries::range::Boundary;
+use anser_proto::queries::snapshot::{Cut, SnapshotRequest};
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 use crate::oracle::ledgers::CallHistory;
 use crate::oracle::streams::{QUEUE_VALUE_BYTES, STREAMS, StreamPlan};
 use crate::rng::SimRng;
-use anser_model::operation::{
+use anser_model::types::operation::{
     ClaimOptions, Claimant, Command, End, GroupCommand, KeyCommand, NewStreamId, StreamCommand, StreamId,
     StreamReply, StreamTrim, TrimThreshold,
 };

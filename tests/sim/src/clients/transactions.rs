@@ -1,9 +1,9 @@
 //! The state of a client's transaction, which the SDK's own driver decides.
 
-use anser_model::operation::{Command, Reply};
+use anser_model::types::operation::{Command, Reply};
 use anser_model::{Hlc, RequestId};
-use anser_proto::retry::OpError;
-use anser_proto::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::drivers::retry::OpError;
+use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
 use std::collections::VecDeque;
 
 /// A transaction that a client intends to run.

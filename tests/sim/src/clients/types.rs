@@ -10,11 +10,11 @@ use crate::kernel::true_wall_ms;
 use crate::profile::Profile;
 use crate::rng::SimRng;
 use anser_model::Level;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, Comparison, End, Expiry, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, Revision,
     Score, SetCommand, SortedSetCommand, StringCommand,
 };
-use anser_model::sketch::Sketch;
+use anser_model::types::sketch::Sketch;
 use anser_proto::client::ClientRequest;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};

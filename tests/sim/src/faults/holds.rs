@@ -10,7 +10,7 @@ use crate::profile::Kind;
 use crate::recorder::Injected;
 use crate::rng::SimRng;
 use anser_proto::Body;
-use anser_proto::pin::{PinAction, PinReply};
+use anser_proto::queries::pin::{PinAction, PinReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 
 /// The mean delays of a late message: within the wait for further shards, beyond it, and near a hold's timer.

@@ -7,7 +7,7 @@ use crate::recorder::Situation;
 use crate::rng::SimRng;
 use anser_model::ring::{NodeName, Record, RosterEntry};
 use anser_model::{DirectoryId, Member, NodeId, RingVersion};
-use anser_proto::gossip::{DirectoryCheck, DirectoryMark, Gossip};
+use anser_proto::quorum::gossip::{DirectoryCheck, DirectoryMark, Gossip};
 use anser_proto::{Address, Body, Envelope, OpId, Role};
 
 /// An actor generation that no actor has, so that a member ignores the replies to its clone.

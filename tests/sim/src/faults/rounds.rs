@@ -10,7 +10,7 @@ use crate::profile::Kind;
 use crate::recorder::{Injected, Situation};
 use crate::rng::SimRng;
 use anser_proto::Body;
-use anser_proto::register::RegisterAction;
+use anser_proto::consensus::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
 
 /// The mean delay of a late message.

@@ -4,7 +4,7 @@
 //! Deliberately absent: the limits on their numbers, which only unit tests reach.
 
 use crate::kernel::MS;
-use anser_proto::watch::JOURNAL_LIFE_MS;
+use anser_proto::queries::watch::JOURNAL_LIFE_MS;
 
 /// A period in which every ticket expires once or twice.
 pub(crate) const PERIOD_US: u64 = 5_200 * MS;

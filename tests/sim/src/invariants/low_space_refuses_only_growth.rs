@@ -1,9 +1,9 @@
 //! I-321: while a majority of a key's replicas has disk space, all requests succeed. While it has none,
 //! pushes fail without effect, and pops and moves succeed.
 
-use anser_model::operation::Reply;
+use anser_model::types::operation::Reply;
 use anser_proto::client::Failure;
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::drivers::retry::{Cause, OpError};
 
 /// Checks a request that must succeed while `low` replicas are low on space.
 pub(crate) fn check_success(

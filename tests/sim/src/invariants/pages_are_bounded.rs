@@ -1,6 +1,6 @@
 //! I-52: every page advances, and its size is bounded whatever the size of its group.
 
-use anser_proto::range::{RangeEntry, RangeListing, RangeReply, RangeRequest};
+use anser_proto::queries::range::{RangeEntry, RangeListing, RangeReply, RangeRequest};
 
 /// Checks a page of a range query.
 pub(crate) fn check(request: &RangeRequest, page: &RangeReply) -> Result<(), String> {

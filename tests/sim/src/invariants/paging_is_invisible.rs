@@ -2,8 +2,8 @@
 
 use crate::oracle::collections::{Collections, UnpagedTwin};
 use crate::oracle::is_refused;
-use anser_model::operation::{Entry, Environment, Reply, Revision, apply};
 use anser_model::state::register::{ProposeStep, ProposingReplica, Request, Room, Verdict};
+use anser_model::types::operation::{Entry, Environment, Reply, Revision, apply};
 use anser_model::{Hlc, Key};
 
 const PROPOSER: ProposingReplica = ProposingReplica {

@@ -1,7 +1,7 @@
 //! I-151 and I-153: no hold outlasts its timer, no write waits without a hold, and no pin outlives its lease.
 
 use anser_proto::Tick;
-use anser_proto::pin::{HOLD_US_MAX, PIN_LEASE_US};
+use anser_proto::queries::pin::{HOLD_US_MAX, PIN_LEASE_US};
 
 /// The times of a pin, on its node's monotonic clock.
 #[derive(Clone, Copy, Debug)]

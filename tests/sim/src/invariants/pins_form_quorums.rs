@@ -5,7 +5,7 @@ use crate::oracle::Oracle;
 use anser_model::level::ReplicaSite;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceId, PartitionId};
-use anser_proto::snapshot::{Cut, Pin, PinQuorum, PinnedSet};
+use anser_proto::queries::snapshot::{Cut, Pin, PinQuorum, PinnedSet};
 
 /// Checks the quorums of all linearizable keyspaces.
 pub(crate) fn check(oracle: &Oracle, cut: &Cut) -> Result<(), String> {

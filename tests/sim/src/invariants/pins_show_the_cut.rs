@@ -4,8 +4,8 @@ use crate::oracle::Oracle;
 use crate::oracle::snapshots::{CutHistory, PinId};
 use anser_model::KeyState;
 use anser_model::merkle::{Fingerprint, short};
-use anser_proto::range::{ListRange, PageOrder, RangeListing};
-use anser_proto::snapshot::Cut;
+use anser_proto::queries::range::{ListRange, PageOrder, RangeListing};
+use anser_proto::queries::snapshot::Cut;
 
 /// Checks that each pin of a cut was held at its instant, and that the cut has the time of that instant.
 pub(crate) fn check_cut(oracle: &Oracle, history: &CutHistory, cut: &Cut) -> Result<(), String> {

@@ -10,9 +10,9 @@ use crate::oracle::Oracle;
 use crate::oracle::job_queues::{QueueEnding, popped};
 use crate::setup::RETRY_WINDOW_MS;
 use anser_model::RequestId;
-use anser_model::operation::Reply;
+use anser_model::types::operation::Reply;
 use anser_proto::client::Failure;
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::drivers::retry::{Cause, OpError};
 
 /// A receiver makes no further attempt this close to the end of its time.
 const LAST_ATTEMPT_US: u64 = 25 * MS;

@@ -2,11 +2,11 @@
 //! members are durably known to support it.
 
 use anser_proto::client::ClientRequest;
+use anser_proto::consensus::register::{RegisterAction, RegisterReply};
 use anser_proto::gateway::GatewayRequest;
-use anser_proto::gossip::Gossip;
-use anser_proto::register::{RegisterAction, RegisterReply};
+use anser_proto::quorum::gossip::Gossip;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Version};
 
 /// The oldest protocol version at which a node may receive a message.

@@ -6,7 +6,7 @@
 
 use super::scans_are_complete::{PageContents, match_entries};
 use crate::oracle::Oracle;
-use anser_proto::range::RangeReply;
+use anser_proto::queries::range::RangeReply;
 
 /// The progress of a query, followed independently of the product's cursor.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! A replica that has lost its data serves no reads or pages, and neither mints, proposes nor votes, until it
 //! is rebuilt.
 
-use anser_proto::pin::PinReply;
-use anser_proto::register::RegisterReply;
+use anser_proto::consensus::register::RegisterReply;
+use anser_proto::queries::pin::PinReply;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope};
 

@@ -5,7 +5,7 @@
 use crate::oracle::Oracle;
 use anser_model::state::register::Register;
 use anser_model::{Hlc, KeyState};
-use anser_proto::retry::OpError;
+use anser_proto::drivers::retry::OpError;
 use std::fmt::Debug;
 
 /// The check waits for the receivers that stop asking within this time.

@@ -2,8 +2,8 @@
 
 use crate::oracle::{Expected, TypedHistory};
 use anser_model::KeyState;
-use anser_model::operation::Value;
 use anser_model::state::CellBody;
+use anser_model::types::operation::Value;
 
 /// Checks the value of a state or of a read.
 pub(crate) fn check(

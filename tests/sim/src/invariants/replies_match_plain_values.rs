@@ -5,7 +5,7 @@
 //! have read, and its replies and its result are those of a plain value.
 
 use crate::oracle::{Oracle, Replay, TypedRequest, comparable, comparable_replies};
-use anser_model::operation::{Command, Entry, Expiry, KeyCommand, Reply, StringCommand};
+use anser_model::types::operation::{Command, Entry, Expiry, KeyCommand, Reply, StringCommand};
 use anser_model::{Hlc, KeyState};
 
 /// The most by which a command's time may be ahead of its executor's clock.

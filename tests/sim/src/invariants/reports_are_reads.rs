@@ -6,7 +6,7 @@
 use super::scans_are_complete::PageContents;
 use crate::oracle::Oracle;
 use anser_proto::client::ShownVersion;
-use anser_proto::watch::KeyDifference;
+use anser_proto::drivers::watch::KeyDifference;
 use std::collections::BTreeMap;
 
 /// An application's knowledge of its watched keys, by slot.

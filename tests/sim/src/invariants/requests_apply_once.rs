@@ -6,7 +6,7 @@ use crate::linearizability::CheckedReply;
 use crate::oracle::translation::reply_of;
 use crate::oracle::{ProposalHistory, RequestHistory};
 use anser_model::RequestId;
-use anser_model::operation::{Reply, TransactionCommand};
+use anser_model::types::operation::{Reply, TransactionCommand};
 use std::collections::HashMap;
 
 /// Checks a proposal that takes effect against the requests that took effect before.

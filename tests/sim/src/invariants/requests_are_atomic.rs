@@ -3,7 +3,7 @@
 
 use crate::oracle::{TypedHistory, TypedRequest};
 use anser_model::KeyState;
-use anser_model::operation::Command;
+use anser_model::types::operation::Command;
 
 /// Checks one request of a batch.
 pub(crate) fn check_request(commands: &[Command], sent: Option<&TypedRequest>) -> Result<(), String> {

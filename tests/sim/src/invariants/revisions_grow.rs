@@ -2,8 +2,8 @@
 
 use super::short_proposal;
 use crate::oracle::Lineage;
-use anser_model::operation::Entry;
 use anser_model::state::register::ProposalId;
+use anser_model::types::operation::Entry;
 
 /// Checks that a new proposal keeps its parent's value, or has a revision above those of all its ancestors.
 pub(crate) fn check(lineage: &Lineage, id: ProposalId) -> Result<(), String> {

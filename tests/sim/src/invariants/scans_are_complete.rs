@@ -11,8 +11,8 @@ use super::{
 use crate::oracle::{Oracle, min_required};
 use anser_model::{Context, Level, RingVersion};
 use anser_proto::client::{GetReceipt, GetReply, ShownVersion};
-use anser_proto::range::RangeReply;
-use anser_proto::scan::{KeyContent, KeySelection, ScannedKey};
+use anser_proto::queries::range::RangeReply;
+use anser_proto::queries::scan::{KeyContent, KeySelection, ScannedKey};
 use bytes::Bytes;
 
 /// The slots within the range of a page, each with the versions that the page returns for it.

@@ -8,7 +8,7 @@ use super::guesses_are_confirmed;
 use super::paging_is_invisible::ENVIRONMENT;
 use crate::oracle::ledgers::{LEDGERS, Ledgers, ledger_key};
 use crate::oracle::snapshots::{Allowed, ContentOrigin, CutHistory, SnapshotContents};
-use anser_model::operation::{Command, Entry, ListCommand, Reply, apply};
+use anser_model::types::operation::{Command, Entry, ListCommand, Reply, apply};
 
 /// Checks a snapshot that was read completely. Returns the origin of each key's content.
 pub(crate) fn check(history: &CutHistory, contents: &SnapshotContents) -> Result<Vec<ContentOrigin>, String> {

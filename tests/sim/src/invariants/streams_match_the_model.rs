@@ -33,7 +33,7 @@ mod tests {
     use crate::invariants::streams_have_one_history;
     use crate::oracle::ledgers::CallFate;
     use crate::oracle::streams::{StreamPlan, StreamUse};
-    use anser_model::operation::{Command, GroupCommand, NewStreamId, StreamCommand};
+    use anser_model::types::operation::{Command, GroupCommand, NewStreamId, StreamCommand};
 
     /// Confirmed calls that create a group, add an entry, deliver it, and find no other. The stream forgets
     /// the call `lost` at once.

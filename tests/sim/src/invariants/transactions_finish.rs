@@ -3,8 +3,8 @@
 
 use crate::oracle::Oracle;
 use anser_model::state::register::{Pending, Register};
-use anser_proto::retry::OpError;
-use anser_proto::transaction::RunEnding;
+use anser_proto::drivers::retry::OpError;
+use anser_proto::drivers::transaction::RunEnding;
 
 /// Checks the last run of a transaction on a healed cluster.
 pub(crate) fn check_ending(ending: &RunEnding<OpError>) -> Result<(), String> {

@@ -2,9 +2,9 @@
 
 use crate::oracle::collections::Collections;
 use anser_model::Key;
-use anser_model::pages::{Page, PageKeys};
 use anser_model::ring::Record;
 use anser_model::state::register::Register;
+use anser_model::types::pages::{Page, PageKeys};
 use std::collections::BTreeSet;
 
 /// Checks the newest decided tree of a collection, and returns the keys of its pages.

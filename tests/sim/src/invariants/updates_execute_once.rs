@@ -1,8 +1,8 @@
 //! I-43: a request executes at most once, and a failed one never does. An acknowledged one has executed.
 
 use crate::oracle::TypedRequest;
-use anser_model::operation::{Command, ListCommand, MapCommand, Reply, SetCommand, StringCommand};
-use anser_proto::register::ExecuteReply;
+use anser_model::types::operation::{Command, ListCommand, MapCommand, Reply, SetCommand, StringCommand};
+use anser_proto::consensus::register::ExecuteReply;
 
 /// Checks a request whose edits a replica stores.
 pub(crate) fn check_execution(number: usize, request: &TypedRequest) -> Result<(), String> {

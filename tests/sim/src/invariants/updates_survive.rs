@@ -4,7 +4,7 @@
 use crate::oracle::{
     Expected, Likelihood, Oracle, TypedHistory, WatermarkBounds, WriteOutcome, WriterHistory,
 };
-use anser_model::operation::Value;
+use anser_model::types::operation::Value;
 use anser_model::{Hlc, KeyState};
 
 /// Checks the value of a state or of a read. It may hide the types that come after its own.

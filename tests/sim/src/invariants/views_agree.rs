@@ -3,7 +3,7 @@
 
 use anser_machine::Peers;
 use anser_model::NodeId;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -10,12 +10,12 @@ use crate::invariants::{
 use crate::kernel::SECOND;
 use crate::oracle::{OpenRound, Phase, Subject};
 use crate::recorder::{Invariant, Situation};
-use anser_model::operation::{Command, Reply};
 use anser_model::state::register::{Proposal, ProposalId, Register, Request, Verdict};
+use anser_model::types::operation::{Command, Reply};
 use anser_model::{GcGeneration, Hlc, InstanceId, KeyState, RingVersion};
-use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
+use anser_proto::consensus::register::{RegisterAction, RegisterReply, RegisterRequest};
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, OpId, Refusal, Role};
 use std::collections::BTreeMap;
 

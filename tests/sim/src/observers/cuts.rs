@@ -5,8 +5,8 @@ use crate::linearizability::{CheckedOutcome, CheckedReply, Event};
 use crate::oracle::Oracle;
 use crate::oracle::collections::Collections;
 use crate::oracle::snapshots::{Allowed, ContentOrigin, CutHistory, PinId};
-use anser_model::operation::{Entry, Revision, TransactionId};
 use anser_model::state::register::{Proposal, ProposalId, Register};
+use anser_model::types::operation::{Entry, Revision, TransactionId};
 use anser_model::{Key, KeyspaceId};
 use std::collections::{BTreeMap, BTreeSet};
 

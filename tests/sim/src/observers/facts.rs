@@ -15,8 +15,8 @@ use anser_machine::{ClockOffsets, DirectoryTrust, Fact};
 use anser_model::RingVersion;
 use anser_model::ring::{HeldRemoval, MemberState, Record, RosterEntry};
 use anser_proto::Version;
-use anser_proto::gossip::PeerState;
-use anser_proto::join::JoinStatus;
+use anser_proto::quorum::gossip::PeerState;
+use anser_proto::quorum::join::JoinStatus;
 use std::sync::Arc;
 
 /// Observes a published fact.

@@ -5,7 +5,7 @@ use crate::invariants::incarnations_grow::{self, Announcement};
 use crate::invariants::ring_versions_grow;
 use crate::recorder::{Invariant, Situation};
 use anser_model::{Member, RingVersion};
-use anser_proto::gossip::{Gossip, Rumour};
+use anser_proto::quorum::gossip::{Gossip, Rumour};
 use anser_proto::{Body, Envelope};
 use std::collections::BTreeMap;
 

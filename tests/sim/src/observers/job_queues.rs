@@ -7,10 +7,10 @@ use crate::oracle::job_queues::{QueueEnding, popped};
 use crate::oracle::{KeptReply, Oracle};
 use crate::recorder::{Invariant, Recorder, Situation};
 use crate::setup::RETRY_WINDOW_MS;
-use anser_model::operation::{Command, ListCommand};
 use anser_model::state::register::{ProposalId, Request, Verdict};
+use anser_model::types::operation::{Command, ListCommand};
 use anser_proto::client::Failure;
-use anser_proto::retry::Cause;
+use anser_proto::drivers::retry::Cause;
 use bytes::Bytes;
 
 /// No reply is dropped or expires this soon after its request was applied.

@@ -5,8 +5,8 @@ use crate::invariants::{records_outlive_intents, transactions_are_atomic};
 use crate::linearizability::{CheckedOutcome, Event};
 use crate::oracle::translation::reply_of;
 use crate::recorder::{Invariant, Situation};
-use anser_model::operation::{Reply, TransactionCommand, TransactionId};
 use anser_model::state::register::ProposalId;
+use anser_model::types::operation::{Reply, TransactionCommand, TransactionId};
 
 /// Observes a proposal that takes effect.
 pub(super) fn observe_effective(view: &mut View<'_>, slot: usize, id: ProposalId) {

@@ -19,7 +19,7 @@ use anser_model::merkle::Fingerprint;
 use anser_model::state::Write;
 use anser_model::{KeyState, RequestId, RingVersion};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::update::ApplyCommands;
+use anser_proto::types::update::ApplyCommands;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use std::collections::HashMap;
 use std::rc::Rc;

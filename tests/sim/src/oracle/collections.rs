@@ -3,8 +3,8 @@
 //!
 //! These keys have no slots, since pages come and go. Other profiles check their consensus.
 
-use anser_model::operation::{Entry, Kind, Reply, Revision};
 use anser_model::state::register::{ProposalId, Register};
+use anser_model::types::operation::{Entry, Kind, Reply, Revision};
 use anser_model::{Key, KeyspaceId, RequestId};
 use std::collections::{BTreeMap, BTreeSet};
 

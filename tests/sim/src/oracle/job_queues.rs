@@ -4,8 +4,8 @@
 
 use super::Oracle;
 use anser_model::RequestId;
-use anser_model::operation::{Command, Reply};
-use anser_proto::retry::OpError;
+use anser_model::types::operation::{Command, Reply};
+use anser_proto::drivers::retry::OpError;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,7 +7,7 @@
 use super::expiring::KeyUse;
 use super::streams::StreamUse;
 use anser_model::Key;
-use anser_model::operation::Revision;
+use anser_model::types::operation::Revision;
 
 /// The number of ledgers.
 pub(crate) const LEDGERS: usize = 4;

@@ -7,7 +7,7 @@ mod transactions;
 
 use crate::linearizability::Event;
 use anser_model::RequestId;
-use anser_model::operation::{Reply, TransactionId};
+use anser_model::types::operation::{Reply, TransactionId};
 pub(crate) use lineage::{KeptReply, Lineage, ProposalHistory};
 pub(crate) use rounds::{OpenRound, Phase, Subject};
 use std::collections::{BTreeMap, HashMap};

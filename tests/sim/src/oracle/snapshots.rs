@@ -2,11 +2,11 @@
 
 use super::Oracle;
 use super::ledgers::CallHistory;
-use anser_model::operation::Entry;
+use anser_model::types::operation::Entry;
 use anser_model::{Key, KeyState, KeyspaceId, RingVersion};
-use anser_proto::feed_driver::FeedCursor;
-use anser_proto::pin::PinToken;
-use anser_proto::snapshot::Cut;
+use anser_proto::drivers::feed::FeedCursor;
+use anser_proto::queries::pin::PinToken;
+use anser_proto::queries::snapshot::Cut;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 

@@ -6,8 +6,8 @@
 
 pub(crate) mod model;
 
-use anser_model::operation::{Command, GroupCommand, Reply, StreamCommand, StreamId, StreamReply};
 use anser_model::state::register::{RECENT_BYTES_MAX, RECENT_MAX};
+use anser_model::types::operation::{Command, GroupCommand, Reply, StreamCommand, StreamId, StreamReply};
 use anser_model::{Key, RequestId};
 use bytes::Bytes;
 

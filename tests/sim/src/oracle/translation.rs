@@ -1,7 +1,7 @@
 //! Translates the commands and replies of linearizable keyspaces into the terms of the checker.
 
 use crate::linearizability::{CheckedCommand, CheckedReply, Condition};
-use anser_model::operation::{self, Expiry, Value};
+use anser_model::types::operation::{self, Expiry, Value};
 use anser_proto::client::{self, Failure, ShownVersion};
 
 fn number_of(value: &[u8]) -> Option<i64> {

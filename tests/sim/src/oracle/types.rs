@@ -10,7 +10,7 @@ mod replay;
 mod sketches;
 
 use super::Oracle;
-use anser_model::operation::{Command, Entry, Reply, StringCommand};
+use anser_model::types::operation::{Command, Entry, Reply, StringCommand};
 use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId, RingVersion};
 use bytes::Bytes;
 pub(crate) use effects::{Change, ChangeFate, Mark, TypedHistory};

@@ -11,11 +11,11 @@ use crate::kernel::{MS, Schedule, Timer, true_wall_ms};
 use crate::rng::SimRng;
 use anser_model::{Hlc, Key, KeyspaceName, NodeId, RequestId, RingVersion, minter_rank};
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, PutRequest};
-use anser_proto::keep_alive::CLIENT_KEEP_ALIVE_MS;
-use anser_proto::overload::{
+use anser_proto::drivers::overload::{
     AdaptiveThrottle, ConcurrencyLimit, RefusedAttempt, SlotWait, SlotWaitStep, THROTTLED_LATENCY,
 };
-use anser_proto::retry::{Attempt, RetryDriver, RetryKind, RetryRoute, RetryStep};
+use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryKind, RetryRoute, RetryStep};
+use anser_proto::keep_alive::CLIENT_KEEP_ALIVE_MS;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};

@@ -8,8 +8,8 @@
 use super::job::{OverloadJob, Packet};
 use crate::kernel::{MS, Schedule, Timer};
 use anser_proto::Envelope;
+use anser_proto::drivers::overload::CLIENT_ACK_DELAY_MS_MAX;
 use anser_proto::keep_alive::CLIENT_KEEP_ALIVE_MS;
-use anser_proto::overload::CLIENT_ACK_DELAY_MS_MAX;
 
 /// The delay of the network in one direction.
 pub(super) const NETWORK_US: u64 = 100;

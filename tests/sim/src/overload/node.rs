@@ -15,8 +15,8 @@ use anser_machine::{
 };
 use anser_model::ring::Record;
 use anser_model::{InstanceId, NodeId};
-use anser_proto::gossip::PeerState;
-use anser_proto::overload::early_refusal::{self, Delay};
+use anser_proto::drivers::overload::early_refusal::{self, Delay};
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::{Envelope, Refusal, Role, Tick};
 use anser_replica::{EngineLimits, Replica, ReplicaConfig, ShardLimits};
 use std::collections::{BTreeMap, VecDeque};

@@ -2,8 +2,8 @@
 
 use crate::kernel::Timer;
 use anser_proto::Tick;
-use anser_proto::overload::{ConcurrencyLimit, ServedAttempt};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::overload::{ConcurrencyLimit, ServedAttempt};
+use anser_proto::drivers::retry::Attempt;
 use std::collections::VecDeque;
 
 #[derive(Default)]

@@ -17,7 +17,7 @@ use crate::recorder::Invariant;
 use crate::workloads::history;
 use crate::world::World;
 use anser_model::Level;
-use anser_model::operation::{Command, Condition, Expiry};
+use anser_model::types::operation::{Command, Condition, Expiry};
 
 /// Time limit for a request between nodes to be answered or to expire.
 const IDLE_US: u64 = 12 * SECOND;

@@ -10,7 +10,7 @@ use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::workloads::kept_replies;
 use crate::world::World;
-use anser_model::operation::{Command, KeyCommand};
+use anser_model::types::operation::{Command, KeyCommand};
 
 /// Time limit for the requests of a check.
 pub(super) const REQUESTS_US: u64 = 40 * SECOND;

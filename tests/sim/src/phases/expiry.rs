@@ -12,7 +12,7 @@ use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
 use anser_model::Level;
-use anser_model::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
+use anser_model::types::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
 
 /// One run in this many has the phase, since it takes as long as the faults.
 const RUNS_PER_PHASE: u64 = 3;

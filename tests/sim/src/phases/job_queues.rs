@@ -20,8 +20,8 @@ use crate::rng::SimRng;
 use crate::workloads::kept_replies;
 use crate::world::World;
 use anser_machine::DiskSpace;
-use anser_model::operation::Reply;
-use anser_proto::retry::OpError;
+use anser_model::types::operation::Reply;
+use anser_proto::drivers::retry::OpError;
 
 /// The client that runs the requests of the checks. It has the current SDK.
 const CLIENT: usize = 1;

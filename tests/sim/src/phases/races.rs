@@ -7,7 +7,7 @@ use crate::kernel::MS;
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
-use anser_model::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
+use anser_model::types::operation::{Command, Expiry, KeyCommand, Presence, StringCommand};
 
 /// The number of races in a run, and in a run of a profile of lone `Set`s.
 const RACES: usize = 12;

@@ -5,7 +5,7 @@ use crate::invariants::pins_end_in_time;
 use crate::kernel::SECOND;
 use crate::recorder::Invariant;
 use crate::world::World;
-use anser_proto::pin::PIN_LEASE_US;
+use anser_proto::queries::pin::PIN_LEASE_US;
 
 /// Time limit for a snapshot, and for the end of all pins. Abandoned pins may have to expire first.
 const SNAPSHOT_US: u64 = PIN_LEASE_US + 20 * SECOND;

@@ -8,7 +8,7 @@ use crate::oracle::ledgers::{CallFate, CallHistory};
 use crate::oracle::streams::{STREAMS, stream_key};
 use crate::recorder::{Invariant, Recorder, Situation};
 use crate::world::World;
-use anser_model::operation::{Command, GroupCommand, Reply, StreamCommand, StreamReply};
+use anser_model::types::operation::{Command, GroupCommand, Reply, StreamCommand, StreamReply};
 
 pub(super) fn check_streams(world: &mut World) {
     if !world.cluster.profile.has_streams {

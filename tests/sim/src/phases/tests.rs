@@ -7,9 +7,11 @@ use crate::oracle::TYPED_KEYSPACE;
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::world::World;
 use crate::{Options, Profile, profile};
-use anser_model::operation::{Command, Expiry, KeyCommand, MapCommand, Presence, Reply, StringCommand};
 use anser_model::ring::{Properties, QuorumKind};
-use anser_proto::update::executor_rank;
+use anser_model::types::operation::{
+    Command, Expiry, KeyCommand, MapCommand, Presence, Reply, StringCommand,
+};
+use anser_proto::types::update::executor_rank;
 use std::collections::BTreeMap;
 
 /// The delay of every message, also between a client and a node.

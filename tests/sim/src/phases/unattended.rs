@@ -17,8 +17,8 @@ use crate::recorder::{Invariant, Situation};
 use crate::setup::REMOVE_AFTER_MS;
 use crate::workloads::history;
 use crate::world::World;
-use anser_model::operation::Command;
 use anser_model::ring::{Change, MemberChange, MemberChanges};
+use anser_model::types::operation::Command;
 use anser_model::{KeyState, Level};
 
 /// Time limit for healing. Gaps that overlap wait 90 s for each other, and a move may follow.

@@ -11,7 +11,7 @@ use crate::invariants::idle_watches_are_quiet::{self, Activity, DRAINED_US_MAX, 
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
-use anser_model::operation::{Command, Condition, Expiry};
+use anser_model::types::operation::{Command, Condition, Expiry};
 
 /// The number of bursts of writes to watched keys, and the most writes in one.
 const BURSTS: usize = 12;

@@ -15,7 +15,7 @@ use anser_membership::{MemberConfig, Membership, Probing};
 use anser_model::RingVersion;
 use anser_model::ring::{MoveProgress, Record, RosterEntry};
 use anser_proto::admin::{AdminReply, AdminRequest};
-use anser_proto::gossip::{Gossip, PeerState};
+use anser_proto::quorum::gossip::{Gossip, PeerState};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
 use bytes::Bytes;
 use std::collections::BTreeMap;

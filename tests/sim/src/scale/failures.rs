@@ -3,7 +3,7 @@
 use super::cluster::{Blackout, ScaleCluster};
 use super::layout::ZONES;
 use super::statistics::{ThreadTime, percentile, poisson_upper_bound};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 
 /// Longer than it takes the rumours of one event to die down.
 const QUIET_MS: u64 = 2000;

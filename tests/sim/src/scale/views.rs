@@ -2,7 +2,7 @@
 
 use super::layout::index_of;
 use anser_machine::Peers;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use std::collections::BTreeSet;
 
 pub struct Views {

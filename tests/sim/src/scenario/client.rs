@@ -6,7 +6,7 @@ use crate::job::Job;
 use crate::kernel::MS;
 use crate::kernel::true_wall_ms;
 use crate::oracle::TYPED_KEYSPACE;
-use anser_model::operation::Condition;
+use anser_model::types::operation::Condition;
 use anser_model::{
     Hlc, Key, KeyspaceId, Level, NodeId, PartitionId, RequestId, RingVersion, VersionBody, minter_order,
 };

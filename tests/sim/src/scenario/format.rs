@@ -7,10 +7,10 @@ use crate::actor::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR
 use crate::disk::FIRST_SHARD;
 use anser_machine::{CompactionInputs, DirectoryTrust, DiskRequest, Fact, Feedback, SlotName};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
-use anser_proto::gossip::{Gossip, Rumour};
+use anser_proto::quorum::gossip::{Gossip, Rumour};
+use anser_proto::quorum::sync::{SyncReply, SyncRequest};
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
-use anser_proto::sync::{SyncReply, SyncRequest};
-use anser_proto::update::Batch;
+use anser_proto::types::update::Batch;
 use anser_proto::{Address, Body, Role};
 use anser_storage::record;
 

@@ -4,8 +4,8 @@
 //! replica instance of node 1. After its versions, a state lists only the metadata that they do not imply.
 
 use crate::cluster::Cluster;
-use anser_model::operation::Revision;
 use anser_model::state::register::Ballot;
+use anser_model::types::operation::Revision;
 use anser_model::{Context, Dot, Hlc, InstanceId, KeyState, NodeId, RequestId, VersionBody};
 use std::collections::BTreeMap;
 

@@ -13,8 +13,8 @@ use crate::faults::space;
 use crate::kernel::true_wall_ms;
 use anser_machine::{DiskSpace, SpaceLevel};
 use anser_model::Hlc;
-use anser_model::operation::{Command, End, ListCommand};
 use anser_model::state::register::{ASKING_MS_MAX, Keeping, ReplyConfirmation, Request, RequestExtension};
+use anser_model::types::operation::{Command, End, ListCommand};
 use anser_proto::client::ClientRequest;
 use bytes::Bytes;
 

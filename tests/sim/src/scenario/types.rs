@@ -9,15 +9,15 @@ use super::client::RequestOptions;
 use super::names::{Names, content, ordinal, text};
 use super::{Scenario, ms};
 use crate::kernel::true_wall_ms;
-use anser_model::operation::{
+use anser_model::state::register::Request;
+use anser_model::state::{CellBody, CellInfo};
+use anser_model::types::operation::{
     Command, Comparison, End, Expiry, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, SetCommand,
     StringCommand,
 };
-use anser_model::state::register::Request;
-use anser_model::state::{CellBody, CellInfo};
 use anser_model::{Hlc, KeyState, RequestId};
 use anser_proto::client::ClientRequest;
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use bytes::Bytes;
 
 /// The units in which a share of a counter or a field stores 1.

@@ -12,7 +12,7 @@ use crate::kernel::SECOND;
 use crate::network::replicated_write;
 use crate::oracle::Oracle;
 use anser_model::{Key, KeyspaceId};
-use anser_proto::sync::SyncReply;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::{Body, Envelope, Tick};
 
 /// One key in this many is large.

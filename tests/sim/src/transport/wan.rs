@@ -12,7 +12,7 @@ use crate::job::Job;
 use crate::network::link::Purpose;
 use crate::network::wan::{LinkId, Queued};
 use crate::recorder::Situation;
-use anser_proto::sync::SyncReply;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::{Body, Envelope, Refusal, TrafficClass};
 
 /// The direction in which a message between two endpoints crosses the WAN, if it does.

@@ -8,11 +8,11 @@ use crate::oracle::collections::Collections;
 use crate::oracle::ledgers::CallFate;
 use crate::oracle::{Oracle, is_refused};
 use crate::recorder::{Invariant, Situation};
-use anser_model::operation::Reply;
 use anser_model::state::register::Request;
+use anser_model::types::operation::Reply;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Cause, OpError, RetryKind};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::retry::{Cause, OpError, RetryKind};
 
 /// The timeouts during the faults and after them.
 const TIMEOUT_US: u64 = SECOND;

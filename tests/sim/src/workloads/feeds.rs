@@ -9,11 +9,11 @@ use crate::clients::{Client, Consumer, DeliveryPlan, RoundStart, Workload};
 use crate::kernel::{MS, SECOND};
 use crate::recorder::{Invariant, Situation};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::feed_driver::{
+use anser_proto::drivers::feed::{
     FeedCursor, FeedDriver, FeedError, FeedOptions, FeedPart, FeedStart, FeedStep, RawBatch,
 };
-use anser_proto::feed_read::FeedReply;
-use anser_proto::retry::OpError;
+use anser_proto::drivers::retry::OpError;
+use anser_proto::feed::read::FeedReply;
 use std::time::Duration;
 
 /// The range of the time between the starts of two rounds.

@@ -7,10 +7,11 @@ use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Event
 use crate::oracle::Oracle;
 use crate::oracle::translation::{command_of, read_of, reply_of};
 use crate::recorder::{Invariant, Recorder, Situation};
+use anser_model::RequestId;
 use anser_model::token::RevisionToken;
-use anser_model::{RequestId, operation};
+use anser_model::types::operation;
 use anser_proto::client::{self, ShownVersion};
-use anser_proto::mismatch::Mismatch;
+use anser_proto::consensus::mismatch::Mismatch;
 
 /// Records the invocation of a command, and returns its index in the history.
 pub(crate) fn record_invocation(

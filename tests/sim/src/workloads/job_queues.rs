@@ -10,8 +10,8 @@ use crate::oracle::job_queues::{QueueEnding, QueueIntent};
 use crate::recorder::Situation;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, OpError, RetryKind};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::retry::{Attempt, OpError, RetryKind};
 
 /// Probability, per million, that a first attempt is delayed.
 const DELAYED_ATTEMPTS: u64 = 30_000;

@@ -10,8 +10,8 @@ use crate::recorder::Situation;
 use anser_model::state::register::{Request, hands_over_data};
 use anser_proto::Tick;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{ConfirmationQueue, OpError, RetryKind};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::retry::{ConfirmationQueue, OpError, RetryKind};
 use std::time::Duration;
 
 /// The SDK discards a confirmation after this many failed requests.

@@ -5,7 +5,7 @@ use super::history;
 use crate::clients::{DeliveryPlan, Workload};
 use crate::invariants::scans_are_complete::{self, PageContents, Requested};
 use crate::kernel::MS;
-use anser_proto::retry::RetryKind;
+use anser_proto::drivers::retry::RetryKind;
 
 /// The minimum and maximum timeout of a page.
 const TIMEOUT_MS: (u64, u64) = (200, 1200);

@@ -15,7 +15,7 @@ use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
 use anser_model::{Hlc, NodeId, RequestId, VersionBody, minter_order};
 use anser_proto::client::{ClientRequest, ContextArg, GetReply, GetRequest, Outcome, PutReply, PutRequest};
-use anser_proto::retry::{Attempt, Cause, OpError, RetryKind};
+use anser_proto::drivers::retry::{Attempt, Cause, OpError, RetryKind};
 use std::time::Duration;
 
 /// The pause before a client repeats an operation that must succeed.

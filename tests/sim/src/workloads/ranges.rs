@@ -11,8 +11,9 @@ use crate::kernel::MS;
 use crate::recorder::{Invariant, Situation};
 use anser_model::{Level, RingVersion};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::range::{RangeOptions, RangeQuery, RangeReply, RangeRequest};
-use anser_proto::retry::OpError;
+use anser_proto::drivers::range::RangeQuery;
+use anser_proto::drivers::retry::OpError;
+use anser_proto::queries::range::{RangeOptions, RangeReply, RangeRequest};
 
 /// Mean time between two pages during the faults, and after them.
 const THINK_US: u64 = 8 * MS;

@@ -9,7 +9,7 @@ use crate::invariants::{
 };
 use crate::recorder::{Invariant, Recorder, Situation};
 use anser_model::Level;
-use anser_proto::site::is_local;
+use anser_proto::drivers::site::is_local;
 
 /// Checks one read of a client.
 pub(super) fn verify_read(env: &mut Env<'_>, read: &Read<'_>, slot: usize, level: Level) {

@@ -10,12 +10,12 @@ use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply};
 use crate::observers::observe_failure;
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
-use anser_model::operation::{Command, Condition, Expiry, Revision, Value};
 use anser_model::state::register::Request;
+use anser_model::types::operation::{Command, Condition, Expiry, Revision, Value};
 use anser_model::{Hlc, RequestId, proposer_rank};
 use anser_proto::client::{ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, Cause, OpError, RetryKind};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::retry::{Attempt, Cause, OpError, RetryKind};
 
 /// Probability, per million, that a client tries the nodes in random order, as with an outdated ring.
 const RANDOM_ORDER: u64 = 200_000;

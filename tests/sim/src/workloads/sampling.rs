@@ -12,8 +12,8 @@ use crate::recorder::Situation;
 use crate::transport;
 use anser_model::RingVersion;
 use anser_proto::client::ClientRequest;
-use anser_proto::client_clock::{ClockSample, WITNESSES};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::client_clock::{ClockSample, WITNESSES};
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 
 /// Marks the requests for samples. A client's other requests have its number as their generation.

@@ -12,9 +12,9 @@ use crate::kernel::MS;
 use crate::recorder::{Invariant, Situation};
 use anser_model::{Level, PartitionId, RingVersion};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::range::RangeReply;
-use anser_proto::retry::OpError;
-use anser_proto::scan::{KeySelection, ScanRequest, ScannedKey};
+use anser_proto::drivers::retry::OpError;
+use anser_proto::queries::range::RangeReply;
+use anser_proto::queries::scan::{KeySelection, ScanRequest, ScannedKey};
 use bytes::Bytes;
 
 /// Mean time between two pages, and the same in the profiles where scans are a side load.

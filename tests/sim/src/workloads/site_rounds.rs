@@ -9,8 +9,8 @@ use crate::job::Job;
 use crate::transport;
 use anser_model::RingVersion;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::retry::Attempt;
-use anser_proto::site::QUERY_INTERVAL;
+use anser_proto::drivers::retry::Attempt;
+use anser_proto::drivers::site::QUERY_INTERVAL;
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use std::time::Duration;
 

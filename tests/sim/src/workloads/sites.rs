@@ -6,13 +6,13 @@ use crate::cluster::Cluster;
 use crate::recorder::{Recorder, Situation};
 use anser_model::Level;
 use anser_model::ring::{DcName, Durability};
-use anser_proto::catch_up::CopyRequest;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::retry::{Attempt, OpError, RetryKind};
-use anser_proto::site::{
+use anser_proto::drivers::retry::{Attempt, OpError, RetryKind};
+use anser_proto::drivers::site::{
     Acknowledgement, COPY_TIMEOUT, NodeHealth, SiteCandidate, SiteChange, SitePolicy, SiteRequest, SiteUse,
     is_local,
 };
+use anser_proto::quorum::catch_up::CopyRequest;
 use std::time::Duration;
 
 /// The number of a key's latest writes that a read is checked against.

@@ -13,11 +13,11 @@ use crate::oracle::snapshots::ContentOrigin;
 use crate::recorder::{Invariant, Situation};
 use anser_model::{KeyspaceId, KeyspaceName, PartitionId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::{Cause, OpError};
-use anser_proto::scan::KeySelection;
-use anser_proto::snapshot::{
-    ContentReader, Cut, KeyPage, PinQuorum, ReadKeys, ReadPages, ReadStep, ResolvedKey, SnapshotReply,
-    SnapshotRequest, WholeContent,
+use anser_proto::drivers::retry::{Cause, OpError};
+use anser_proto::drivers::snapshot::{ContentReader, ReadStep, ResolvedKey, WholeContent};
+use anser_proto::queries::scan::KeySelection;
+use anser_proto::queries::snapshot::{
+    Cut, KeyPage, PinQuorum, ReadKeys, ReadPages, SnapshotReply, SnapshotRequest,
 };
 use bytes::Bytes;
 

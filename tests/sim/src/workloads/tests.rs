@@ -9,8 +9,8 @@ use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply};
 use crate::phases::init;
 use crate::world::World;
 use crate::{Options, Profile, profile};
-use anser_model::operation::Command;
 use anser_model::proposer_rank;
+use anser_model::types::operation::Command;
 
 const CLIENTS: usize = 500;
 const PAUSE_US: u64 = 1500 * MS;

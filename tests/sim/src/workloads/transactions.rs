@@ -14,9 +14,9 @@ use crate::observers::observe_failure;
 use crate::recorder::{Invariant, Situation};
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, OpError, RetryKind};
-use anser_proto::transaction::{PartError, RunEnding, Step};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::retry::{Attempt, OpError, RetryKind};
+use anser_proto::drivers::transaction::{PartError, RunEnding, Step};
 use std::time::Duration;
 
 /// Probability, per million, that a client's next operation is a transaction.

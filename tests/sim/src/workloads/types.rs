@@ -10,12 +10,12 @@ use crate::oracle::{Change, ChangeFate, Expected, Likelihood, Mark, Oracle, Writ
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::recorder::{Invariant, Situation};
 use anser_model::Level;
-use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;
+use anser_model::types::operation::{Command, Reply};
 use anser_proto::client::{ClientRequest, GetReply, GetRequest, Outcome, PutReceipt};
-use anser_proto::register::{ExecuteReply, ExecuteRequest};
-use anser_proto::retry::{OpError, RetryKind};
-use anser_proto::update::{executor_rank, stays_local};
+use anser_proto::consensus::register::{ExecuteReply, ExecuteRequest};
+use anser_proto::drivers::retry::{OpError, RetryKind};
+use anser_proto::types::update::{executor_rank, stays_local};
 
 /// Probability, per million, that a client tries the nodes in random order, as a client of the gateway does.
 const RANDOM_ORDER: u64 = 400_000;

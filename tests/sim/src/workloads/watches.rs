@@ -1,4 +1,5 @@
-//! Performs the steps of the SDK's [watchers](anser_proto::watch::WatchSteps), and checks their reports.
+//! Performs the steps of the SDK's [watchers](anser_proto::drivers::watch::WatchSteps), and checks their
+//! reports.
 
 use super::env::Env;
 use super::{micros, pages};
@@ -8,9 +9,10 @@ use crate::invariants::scans_are_complete::Requested;
 use crate::invariants::{changes_are_reported, reports_are_reads};
 use crate::recorder::{Invariant, Situation};
 use anser_proto::client::{ClientRequest, GetReply, GetRequest, Outcome};
-use anser_proto::range::{LISTED_KEYS_MAX, RangeReply, RangeRequest};
-use anser_proto::retry::{OpError, RetryKind};
-use anser_proto::watch::{KeyDifference, ReadBy, WaitReply, WatchStep, earliest_expiry_ms};
+use anser_proto::drivers::retry::{OpError, RetryKind};
+use anser_proto::drivers::watch::{KeyDifference, ReadBy, WatchStep, earliest_expiry_ms};
+use anser_proto::queries::range::{LISTED_KEYS_MAX, RangeReply, RangeRequest};
+use anser_proto::queries::watch::WaitReply;
 use std::collections::BTreeSet;
 use std::time::Duration;
 

@@ -11,7 +11,7 @@ use anser_model::NodeId;
 use anser_model::ring::DcName;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome, WanLinkReport};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

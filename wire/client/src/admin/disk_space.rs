@@ -8,7 +8,7 @@ use crate::transport::shared::ClientCore;
 use anser_model::NodeId;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

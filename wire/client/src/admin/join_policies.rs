@@ -6,7 +6,7 @@ use crate::operations::changes::{self, order};
 use anser_model::ring::{Change, DcName, JoinPolicy, JoinPolicyChange};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use anser_model::level::ReplicaSite;
 use anser_model::ring::{Change, Record, intersects_majorities};
 use anser_model::{KeyspaceName, Member, NodeId, PartitionId};
 use anser_proto::admin::{AdminReply, AdminRequest, ReplicasDescription};
-use anser_proto::sync::MerkleTreeName;
+use anser_proto::quorum::sync::MerkleTreeName;
 use anser_proto::{Body, Refusal, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -7,7 +7,7 @@ use crate::transport::shared::ClientCore;
 use anser_model::{KeyspaceName, NodeId};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RepairReply};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

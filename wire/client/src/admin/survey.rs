@@ -5,7 +5,7 @@ use crate::transport::shared::ClientCore;
 use anser_model::ring::NodeName;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;

@@ -9,8 +9,8 @@ use crate::profile::ProfileError;
 use anser_model::key::{BadKey, BadKeyspaceName};
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::Failure;
+use anser_proto::drivers::retry::{Cause, OpError};
 use anser_proto::objection::Objection;
-use anser_proto::retry::{Cause, OpError};
 use bytes::Bytes;
 
 /// Most characters in a message of a key, or of a codec's error, which may quote the value.

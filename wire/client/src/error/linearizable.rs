@@ -6,8 +6,8 @@ use super::{Certainty, PutError, replica_counts};
 use crate::revision::Revision;
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::Failure;
-use anser_proto::retry::{Cause, OpError};
-use anser_proto::transaction::RunEnding;
+use anser_proto::drivers::retry::{Cause, OpError};
+use anser_proto::drivers::transaction::RunEnding;
 
 impl Error {
     /// The error of a conditional write that found the key at the revision `current`, or absent.

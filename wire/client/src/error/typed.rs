@@ -3,7 +3,7 @@
 use super::convert::path;
 use super::general::{Details, Error, ErrorKind};
 use super::{Certainty, PutError, replica_counts};
-use anser_model::operation::{Kind, Rejection};
+use anser_model::types::operation::{Kind, Rejection};
 use anser_model::{Key, KeyspaceName};
 
 impl Error {

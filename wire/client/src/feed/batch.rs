@@ -5,8 +5,8 @@ use crate::error::Result;
 use crate::handle::KeyspaceHandle;
 use crate::scan::ScanEntry;
 use anser_model::Key;
-use anser_proto::feed_driver::{FeedCursor, RawBatch, RawChange};
-use anser_proto::feed_read::FeedPosition;
+use anser_proto::drivers::feed::{FeedCursor, RawBatch, RawChange};
+use anser_proto::feed::read::FeedPosition;
 use std::ops::Range;
 
 /// Some changes of one round. Apply `changes`, then `resyncs`, and then save `cursor`.

@@ -9,11 +9,11 @@ use crate::operations::trace::TraceSpan;
 use crate::scan::{denied, fetch_record};
 use anser_model::{KeyspaceName, Level, PartitionId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::feed_driver::{
+use anser_proto::drivers::feed::{
     BadCursor, FeedCall, FeedDriver, FeedError, FeedOptions, FeedPart, FeedSource, FeedStart, FeedStep,
 };
-use anser_proto::feed_read::FeedReply;
-use anser_proto::range::InvalidPage;
+use anser_proto::drivers::range::InvalidPage;
+use anser_proto::feed::read::FeedReply;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use std::sync::Arc;
 use std::time::Duration;

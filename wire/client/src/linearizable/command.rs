@@ -5,7 +5,7 @@ use super::Revision;
 use crate::codec::IntoBytes;
 use crate::entry::Version;
 use crate::options::millis;
-use anser_model::operation::{self, Condition, Expiry, Value};
+use anser_model::types::operation::{self, Condition, Expiry, Value};
 use anser_proto::client::ShownVersion;
 use std::time::Duration;
 

@@ -15,12 +15,12 @@ use crate::site::Site;
 use crate::transport::monitor;
 use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
-use anser_model::operation::{self, COMMANDS_MAX, Condition, Expiry};
 use anser_model::state::register::Request;
+use anser_model::types::operation::{self, COMMANDS_MAX, Condition, Expiry};
 use anser_model::{Key, KeyspaceName, Level, VersionBody};
 use anser_proto::client::{ClientRequest, Failure, Outcome, PutReceipt};
-use anser_proto::register::{ExecuteReply, ExecuteRequest};
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::consensus::register::{ExecuteReply, ExecuteRequest};
+use anser_proto::drivers::retry::{Cause, OpError};
 use std::time::Duration;
 
 impl Client {

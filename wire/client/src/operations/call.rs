@@ -9,16 +9,16 @@ use crate::transport::peer::{OpKind, Peer};
 use crate::transport::shared::ClientCore;
 use crate::transport::slots::{RequestSlot, micros};
 use crate::transport::throttle::ThrottlePermit;
-use anser_model::operation::{Command, TransactionCommand};
 use anser_model::state::register::Request;
+use anser_model::types::operation::{Command, TransactionCommand};
 use anser_model::{Key, KeyspaceName};
 use anser_proto::client::{ClientRequest, Failure};
-use anser_proto::client_clock::Timestamp;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::client_clock::Timestamp;
+use anser_proto::drivers::overload::ConcurrencyLimit;
+use anser_proto::drivers::retry::{Attempt, AttemptLimits, RetryDriver};
 use anser_proto::objection::Objection;
-use anser_proto::overload::ConcurrencyLimit;
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Attempt, AttemptLimits, RetryDriver};
-use anser_proto::update::needs_probe;
+use anser_proto::types::update::needs_probe;
 use anser_proto::{Body, Capability, Role};
 use anser_quic::CallError;
 use std::sync::Arc;
@@ -322,9 +322,9 @@ impl Drop for PendingAttempt<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::operation::Reply;
+    use anser_model::types::operation::Reply;
     use anser_model::{Hlc, RequestId};
-    use anser_proto::transaction::{Step, TransactionDriver};
+    use anser_proto::drivers::transaction::{Step, TransactionDriver};
 
     #[test]
     fn only_the_first_step_of_a_transaction_waits_for_a_slot() {

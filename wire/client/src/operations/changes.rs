@@ -11,7 +11,7 @@ use crate::transport::shared::ClientCore;
 use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::{Body, Capability, Refusal, Role};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! The calls of a linearizable request that stay open after their nodes fell silent.
 
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use futures_util::future::{BoxFuture, FutureExt, select};
 use std::future::poll_fn;
 use std::task::{Context, Poll};

@@ -9,8 +9,8 @@ use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
 use anser_model::{Key, KeyspaceName, Level, VersionBody};
 use anser_proto::client::{ClientRequest, ContextArg, GetRequest, Outcome, PutRequest, body_bytes};
-use anser_proto::mismatch::Mismatch;
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::consensus::mismatch::Mismatch;
+use anser_proto::drivers::retry::{Cause, OpError};
 use std::time::Duration;
 
 /// A failed put or delete.

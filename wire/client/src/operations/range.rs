@@ -7,9 +7,11 @@ use crate::transport::shared::ClientCore;
 use anser_model::NodeId;
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::range::{InvalidPage, RangeReply, RangeRequest};
-use anser_proto::retry::Attempt;
-use anser_proto::watch::{Following, ReadBy, WaitRequest};
+use anser_proto::drivers::range::InvalidPage;
+use anser_proto::drivers::retry::Attempt;
+use anser_proto::drivers::watch::ReadBy;
+use anser_proto::queries::range::{RangeReply, RangeRequest};
+use anser_proto::queries::watch::{Following, WaitRequest};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -10,8 +10,8 @@ use crate::transport::shared::ClientCore;
 use anser_model::ring::DcName;
 use anser_model::{KeyspaceName, Level, NodeId};
 use anser_proto::client::Outcome;
-use anser_proto::retry::Attempt;
-use anser_proto::site::{
+use anser_proto::drivers::retry::Attempt;
+use anser_proto::drivers::site::{
     Acknowledgement, NodeHealth, SiteCandidate, SiteChoice, SitePolicy, SiteRequest, SiteUse,
 };
 use std::sync::Arc;

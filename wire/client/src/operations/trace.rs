@@ -9,7 +9,7 @@ use crate::meter;
 use crate::transport::peer::Peer;
 use anser_model::KeyspaceName;
 use anser_proto::client::Outcome;
-use anser_proto::retry::{Attempt, OpError};
+use anser_proto::drivers::retry::{Attempt, OpError};
 
 /// The span and the metrics of one request, over all its attempts.
 pub(crate) struct TraceSpan {

@@ -4,12 +4,12 @@ use super::delivery::{Delivery, Subject};
 use super::trace::TraceSpan;
 use crate::transport::shared::ClientCore;
 use anser_model::KeyspaceName;
-use anser_model::operation::{Command, Reply};
 use anser_model::state::register::Request;
+use anser_model::types::operation::{Command, Reply};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Cause, OpError};
-use anser_proto::transaction::{Part, PartError, RunEnding, Step, TransactionDriver};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::retry::{Cause, OpError};
+use anser_proto::drivers::transaction::{Part, PartError, RunEnding, Step, TransactionDriver};
 use futures_util::future::join_all;
 use std::time::Duration;
 

@@ -14,12 +14,12 @@ use crate::operations::trace::TraceSpan;
 use crate::options::{Options, TIMEOUT_MAX};
 use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
-use anser_model::operation::{Command, Reply};
 use anser_model::state::register::{Request, hands_over_data};
+use anser_model::types::operation::{Command, Reply};
 use anser_model::{Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::register::ExecuteRequest;
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::drivers::retry::{Cause, OpError};
 use std::time::Instant;
 
 /// The parts of a request that are the same in every attempt.

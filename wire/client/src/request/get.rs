@@ -8,8 +8,8 @@ use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::operations::delivery::Subject;
 use crate::options::{Found, Options};
 use crate::site::Site;
-use anser_model::operation::Collection;
 use anser_model::token::RevisionToken;
+use anser_model::types::operation::Collection;
 use anser_model::{Key, Token};
 
 /// The start of every collection that is rendered as JSON.

@@ -7,7 +7,7 @@ use crate::error::{Error, Result, unexpected};
 use crate::handle::HandleCore;
 use crate::options::Options;
 use anser_model::Key;
-use anser_model::operation::{Command, Comparison, KeyCommand, Kind, Presence, Rejection, Reply};
+use anser_model::types::operation::{Command, Comparison, KeyCommand, Kind, Presence, Rejection, Reply};
 use std::sync::Arc;
 use std::time::Instant;
 

@@ -10,11 +10,11 @@ use crate::operations::delivery::Subject;
 use crate::operations::plain::WriteError;
 use crate::options::{Options, Written};
 use crate::revision::Revision;
-use anser_model::operation::Condition;
 use anser_model::token::RevisionToken;
+use anser_model::types::operation::Condition;
 use anser_model::{Key, VersionBody};
 use anser_proto::client::ContextArg;
-use anser_proto::mismatch::Mismatch;
+use anser_proto::consensus::mismatch::Mismatch;
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -7,10 +7,10 @@ use super::content::register_content;
 use crate::error::{ErrorKind, Result, unexpected};
 use crate::handle::KeyspaceHandle;
 use anser_model::Key;
-use anser_model::operation::{COMMAND_BYTES_MAX, Command, PieceCommand, Reply};
-use anser_proto::range::{Boundary, PageOrder, RangeReply};
-use anser_proto::scan::ScannedKey;
-use anser_proto::snapshot::WholeContent;
+use anser_model::types::operation::{COMMAND_BYTES_MAX, Command, PieceCommand, Reply};
+use anser_proto::drivers::snapshot::WholeContent;
+use anser_proto::queries::range::{Boundary, PageOrder, RangeReply};
+use anser_proto::queries::scan::ScannedKey;
 use std::mem;
 
 /// A page ends once its entries have this size.
@@ -71,7 +71,7 @@ async fn read_up_to(keyspace: &KeyspaceHandle, key: &Key, bytes_max: u64) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_proto::scan::KeyContent;
+    use anser_proto::queries::scan::KeyContent;
 
     #[test]
     fn only_a_page_with_key_bounds_ends_within_a_position() {

@@ -7,10 +7,10 @@ use crate::handle::KeyspaceHandle;
 use crate::revision::{Revision, revision_of};
 use crate::types::{LargeCollection, StoredCollection};
 use anser_model::Key;
-use anser_model::operation::{COMMAND_BYTES_MAX, Entry, Kind, Rejection, Summary, Value};
+use anser_model::types::operation::{COMMAND_BYTES_MAX, Entry, Kind, Rejection, Summary, Value};
 use anser_proto::client::ShownVersion;
-use anser_proto::scan::{KeyContent, ScannedKey};
-use anser_proto::snapshot::WholeContent;
+use anser_proto::drivers::snapshot::WholeContent;
+use anser_proto::queries::scan::{KeyContent, ScannedKey};
 use bytes::Bytes;
 
 /// A key that a [`Scan`](super::Scan) or a [`Range`](super::Range) has found.

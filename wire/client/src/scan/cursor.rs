@@ -6,7 +6,7 @@
 use crate::error::{Error, ErrorKind, Result};
 use anser_model::ring::{Record, position_of};
 use anser_model::{ClusterId, Key, KeyspaceId, PartitionId};
-pub(super) use anser_proto::prefetch::PARTITION_WIDTH;
+pub(super) use anser_proto::drivers::prefetch::PARTITION_WIDTH;
 use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;

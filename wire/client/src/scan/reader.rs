@@ -5,7 +5,7 @@ use super::cursor::{Cursor, PARTITION_WIDTH};
 use super::source::{Fetched, PageSource, ScannedKeyspace};
 use crate::error::{Error, ErrorKind, Result};
 use anser_model::NodeId;
-use anser_proto::prefetch::{Fetch, PrefetchWindow};
+use anser_proto::drivers::prefetch::{Fetch, PrefetchWindow};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;

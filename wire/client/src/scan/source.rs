@@ -10,10 +10,11 @@ use anser_model::group::KeyGroup;
 use anser_model::ring::Record;
 use anser_model::{KeyspaceName, Level, NodeId, PartitionId};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::prefetch::Fetch;
-use anser_proto::range::{Boundary, InvalidPage, PageOrder, RangeReply};
-use anser_proto::retry::{Cause, OpError};
-use anser_proto::scan::{KeySelection, ScanRequest, ScannedKey};
+use anser_proto::drivers::prefetch::Fetch;
+use anser_proto::drivers::range::InvalidPage;
+use anser_proto::drivers::retry::{Cause, OpError};
+use anser_proto::queries::range::{Boundary, PageOrder, RangeReply};
+use anser_proto::queries::scan::{KeySelection, ScanRequest, ScannedKey};
 use bytes::Bytes;
 use std::time::{Duration, Instant};
 

@@ -3,8 +3,8 @@
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use anser_model::Hlc;
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::objection::Objection;
-use anser_proto::retry::Attempt;
 use anser_proto::{Body, Refusal};
 use anser_quic::CallError;
 

@@ -14,8 +14,8 @@ use crate::transport::settings::{ClientSettings, Tls};
 use anser_model::NodeId;
 use anser_model::ring::DcName;
 use anser_proto::client::{ClientRequest, Failure, Outcome, RingReply};
-use anser_proto::client_clock::ClockSample;
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::client_clock::ClockSample;
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::{Body, Role};
 use anser_quic::{
     ClientConnection, ClientEndpoint, CredentialFiles, Credentials, DialError, HostPort, Rejection,

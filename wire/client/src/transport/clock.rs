@@ -4,8 +4,8 @@
 
 use crate::options::{WriteExpiry, millis};
 use anser_model::Hlc;
-use anser_proto::client_clock::{ClientClock, ClockSample, Reading, Timestamp};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::client_clock::{ClientClock, ClockSample, Reading, Timestamp};
+use anser_proto::drivers::retry::Attempt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

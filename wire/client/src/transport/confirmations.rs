@@ -3,7 +3,7 @@
 use anser_model::state::register::ReplyConfirmation;
 use anser_model::{Key, KeyspaceName};
 use anser_proto::Tick;
-use anser_proto::retry::{ConfirmationQueue, DueConfirmations};
+use anser_proto::drivers::retry::{ConfirmationQueue, DueConfirmations};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, RwLock};

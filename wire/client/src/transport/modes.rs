@@ -5,7 +5,7 @@ use crate::transport::shared::ClientCore;
 use anser_model::RingVersion;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;

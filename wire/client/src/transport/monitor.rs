@@ -13,7 +13,7 @@ use crate::transport::routing::view::View;
 use crate::transport::shared::ClientCore;
 use crate::transport::witnesses;
 use anser_proto::client::{ClientRequest, Outcome, RingReply};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::{Body, Role};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};

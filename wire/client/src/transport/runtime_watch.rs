@@ -5,7 +5,7 @@
 
 use crate::error::RingError;
 use anser_proto::client::Failure;
-use anser_proto::retry::{Cause, OpError};
+use anser_proto::drivers::retry::{Cause, OpError};
 use tokio::sync::oneshot;
 
 /// A channel whose receiver is a task, which the runtime drops at its shutdown. Dropping this ends the task.

@@ -12,7 +12,7 @@ use crate::transport::settings::ClientSettings;
 use crate::transport::sites::Sites;
 use anser_model::{RequestId, RingVersion};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::retry::Attempt;
 use anser_proto::{Body, Role};
 use anser_quic::{ClientEndpoint, HostPort};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

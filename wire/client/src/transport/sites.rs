@@ -5,7 +5,7 @@
 use crate::events::{ClientEvent, EventSender};
 use anser_model::KeyspaceName;
 use anser_model::ring::{DcName, Record};
-use anser_proto::site::{HomeQuery, SiteChange, SiteChoice};
+use anser_proto::drivers::site::{HomeQuery, SiteChange, SiteChoice};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -4,8 +4,8 @@
 //! While a slot is free, a request needs no timer and no allocation.
 
 use anser_proto::Tick;
-use anser_proto::overload::{ConcurrencyLimit, ServedAttempt, SlotWait, SlotWaitStep};
-use anser_proto::retry::Attempt;
+use anser_proto::drivers::overload::{ConcurrencyLimit, ServedAttempt, SlotWait, SlotWaitStep};
+use anser_proto::drivers::retry::Attempt;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,11 +1,11 @@
-//! Holds a client's requests back while a node's [throttle](anser_proto::overload::AdaptiveThrottle) is
-//! closed.
+//! Holds a client's requests back while a node's [throttle](anser_proto::drivers::overload::AdaptiveThrottle)
+//! is closed.
 //!
 //! Invariant: requests that wait are sent in order. Without recent refusals, a request takes no lock.
 
 use crate::transport::slots::{RequestSlots, micros};
 use anser_proto::client::{ClientReply, Failure, Outcome};
-use anser_proto::overload::{self, RefusedAttempt};
+use anser_proto::drivers::overload::{self, RefusedAttempt};
 use anser_proto::{Body, Refusal, Tick};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -7,7 +7,7 @@ use crate::codec::{Codec, IntoBytes, Raw};
 use crate::handle::KeyspaceHandle;
 use crate::request::Operation;
 use crate::request::operation::Unfit;
-use anser_model::operation::{Command, Rejection, Reply, StringCommand};
+use anser_model::types::operation::{Command, Rejection, Reply, StringCommand};
 
 /// A number whose concurrent increments add up. It is a decimal string, which a plain get can read and a
 /// plain put can set.

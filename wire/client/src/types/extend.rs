@@ -8,7 +8,7 @@ use super::stored::StoredCollection;
 use crate::codec::IntoBytes;
 use crate::error::{Error, ErrorKind, Result};
 use crate::handle::KeyspaceHandle;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Collection, Command, Comparison, End, KeyCommand, Kind, ListCommand, MapCommand, Presence, Reply, Score,
     SetCommand, SortedSetCommand, StreamCommand,
 };

@@ -7,7 +7,7 @@ use crate::codec::{Codec, Encode, Raw};
 use crate::error::Result;
 use crate::request::Operation;
 use crate::request::operation::Finish;
-use anser_model::operation::{Command, End, Kind, ListCommand};
+use anser_model::types::operation::{Command, End, Kind, ListCommand};
 use bytes::Bytes;
 use std::marker::PhantomData;
 

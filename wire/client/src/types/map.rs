@@ -7,7 +7,7 @@ use crate::codec::{Codec, Encode, IntoBytes, Raw, Text};
 use crate::error::Result;
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
-use anser_model::operation::{Command, Kind, MapCommand, Reply};
+use anser_model::types::operation::{Command, Kind, MapCommand, Reply};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;

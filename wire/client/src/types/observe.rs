@@ -5,7 +5,7 @@ use crate::codec::IntoBytes;
 use crate::error::Result;
 use crate::handle::KeyspaceHandle;
 use crate::revision::Revision;
-use anser_model::operation::{Command, KeyCommand, Reply};
+use anser_model::types::operation::{Command, KeyCommand, Reply};
 
 impl KeyspaceHandle {
     /// The key's revision or, in an available keyspace, a digest of it; `None` if the key does not exist.

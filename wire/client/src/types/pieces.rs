@@ -9,7 +9,7 @@ use crate::error::{Error, Result, unexpected};
 use crate::handle::KeyspaceHandle;
 use crate::request::operation::Unfit;
 use anser_model::Key;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Bookmark, Command, Entry, KeyCommand, Kind, MERGED_BYTES_MAX, PieceCommand, Rejection, Reply, Revision,
     StreamCopy, Value,
 };

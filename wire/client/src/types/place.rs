@@ -7,7 +7,7 @@ use crate::handle::HandleCore;
 use crate::options::{Options, WriteExpiry};
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
-use anser_model::operation::{Command, Comparison, KeyCommand, Presence, Reply};
+use anser_model::types::operation::{Command, Comparison, KeyCommand, Presence, Reply};
 use anser_model::{Key, KeyspaceName};
 use bytes::Bytes;
 use std::fmt;

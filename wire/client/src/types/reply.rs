@@ -2,7 +2,7 @@
 
 use crate::codec::Codec;
 use crate::request::operation::Unfit;
-use anser_model::operation::Reply;
+use anser_model::types::operation::Reply;
 use bytes::Bytes;
 
 pub(super) fn decode<C: Codec>(element: Bytes) -> Result<C::Value, Unfit> {

@@ -7,7 +7,7 @@ use crate::codec::{Codec, Encode, Raw};
 use crate::error::Result;
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
-use anser_model::operation::{Command, Kind, Reply, SetCommand};
+use anser_model::types::operation::{Command, Kind, Reply, SetCommand};
 use std::marker::PhantomData;
 
 /// A set of distinct members. An insert wins over a concurrent removal.

@@ -7,7 +7,7 @@ use crate::codec::{Codec, Encode, Raw};
 use crate::error::{Error, ErrorKind, Result};
 use crate::request::Operation;
 use crate::request::operation::{Finish, Unfit};
-use anser_model::operation::{
+use anser_model::types::operation::{
     Bound, Command, Comparison, End, Kind, MemberRange, Presence, Reply, Score, SortedSetCommand,
 };
 use std::marker::PhantomData;

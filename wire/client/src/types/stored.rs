@@ -7,7 +7,7 @@ use crate::handle::KeyspaceHandle;
 use crate::request::Operation;
 use crate::request::operation::Unfit;
 use crate::revision::Revision;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Collection, Command, Entry, Expiry, KeyCommand, Kind, Rejection, Reply, Summary, Value,
 };
 

@@ -15,7 +15,7 @@ use crate::error::{Error, ErrorKind, Result};
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Marker(pub(super) anser_proto::watch::WatchMarker);
+pub struct Marker(pub(super) anser_proto::drivers::watch::WatchMarker);
 
 impl Marker {
     /// Encodes the marker, with about ten bytes beyond each key. Later releases can read it.
@@ -29,7 +29,7 @@ impl Marker {
     /// [`ErrorKind::InvalidInput`] if the bytes are not a result of [`Marker::to_bytes`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Marker> {
         let message = "the marker is damaged, or comes from a later release; watch without a marker";
-        anser_proto::watch::WatchMarker::decode(bytes)
+        anser_proto::drivers::watch::WatchMarker::decode(bytes)
             .map(Marker)
             .ok_or_else(|| Error::new(ErrorKind::InvalidInput, message))
     }

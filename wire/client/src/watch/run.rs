@@ -3,7 +3,7 @@
 use crate::error::{Error, Result};
 use crate::handle::HandleCore;
 use anser_proto::client::Outcome;
-use anser_proto::watch::{WatchStep, WatchSteps};
+use anser_proto::drivers::watch::{WatchStep, WatchSteps};
 use futures_util::future::BoxFuture;
 use std::pin::Pin;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use crate::nodes::Nodes;
 use crate::updates::executed;
 use crate::{SHORT, counter};
 use anser_client::Error;
-use anser_model::operation::{Reply, TransactionCommand};
+use anser_model::types::operation::{Reply, TransactionCommand};
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use std::collections::BTreeSet;

@@ -4,17 +4,13 @@
 //! applied again. Deliberately absent: the consensus that decides a record, and the transfer of data.
 
 mod access;
-mod auto_join;
-mod dead_members;
 mod feeds;
 mod linearizable;
-mod maintenance;
-mod members;
+pub(crate) mod members;
 mod properties;
-mod removal;
 mod replication;
 mod stranded;
-mod voters;
+pub(crate) mod voters;
 
 use super::access::{AccessChange, AccessError};
 use super::catalogue::{Blind, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
@@ -28,7 +24,6 @@ use crate::name::{DcName, NodeName};
 use alloc::boxed::Box;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-pub use dead_members::{DiskUsage, HealingPlan, Liveness};
 pub use members::{MemberChange, MemberChanges};
 pub use properties::Properties;
 pub use replication::ReplicationChange;

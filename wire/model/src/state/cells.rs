@@ -13,7 +13,8 @@
 //! Invariants I-40 (merging is commutative, associative and idempotent), I-42 and I-44 (an update stays until
 //! it is removed, and never returns) and I-46 (a removed entry leaves nothing). They rely on each writer
 //! having all its earlier writes of the key: see [`ExecutingReplica::writer`]. Deliberately absent: the
-//! semantics of commands, which are in [`operation`](crate::operation); deltas; and the folding of shares.
+//! semantics of commands, which are in [`operation`](crate::types::operation); deltas; and the folding of
+//! shares.
 
 mod changes;
 mod codec;
@@ -32,7 +33,7 @@ pub use view::ShownValue;
 
 use super::KeyState;
 use crate::hlc::Hlc;
-use crate::operation::Kind;
+use crate::types::operation::Kind;
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -30,8 +30,8 @@ pub use request::{
 
 use super::KeyState;
 use crate::hlc::Hlc;
-use crate::operation::{Collection, Entry, Image, Revision, StreamId, Value};
-use crate::pages::{BaseLayers, Layer, Pages};
+use crate::types::operation::{Collection, Entry, Image, Revision, StreamId, Value};
+use crate::types::pages::{BaseLayers, Layer, Pages};
 use alloc::boxed::Box;
 use kept::KeptReplies;
 use recent::RecentRequests;

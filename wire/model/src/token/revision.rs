@@ -8,7 +8,7 @@
 use super::{BadToken, MAC_BYTES, seal, unseal};
 use crate::id::KeyspaceId;
 use crate::key::Key;
-use crate::operation::{Condition, Revision};
+use crate::types::operation::{Condition, Revision};
 use alloc::string::String;
 use alloc::vec;
 use base64::Engine;

@@ -1,6 +1,6 @@
 //! The reasons why a client's request fails, and their forms in earlier protocol versions.
 
-use crate::mismatch::Mismatch;
+use crate::consensus::mismatch::Mismatch;
 use crate::objection::Objection;
 use alloc::string::{String, ToString};
 use serde::{Deserialize, Serialize};
@@ -103,7 +103,7 @@ impl Failure {
         }
     }
 
-    /// The revision mismatch that this failure reports, as a value or as [text](crate::mismatch).
+    /// The revision mismatch that this failure reports, as a value or as [text](crate::consensus::mismatch).
     pub fn mismatch(&self) -> Option<Mismatch> {
         match self {
             Failure::RevisionMismatch(mismatch) => Some(*mismatch),

@@ -6,8 +6,8 @@
 
 use super::{Appender, FRAME_VERSION, FrameError, LENGTH_BYTES, MERGED_FRAME_BYTES_MAX, WireEnvelope};
 use crate::client::{ClientReply, ClientRequest, Outcome};
+use crate::consensus::register::RegisterAction;
 use crate::envelope::{Body, Envelope, Tick};
-use crate::register::RegisterAction;
 use crate::replicate::{ReplicaReply, ReplicaRequest};
 use anser_model::NodeId;
 use bytes::{BufMut, Bytes, BytesMut};

@@ -7,20 +7,20 @@ use super::names::name;
 use super::samples::{bodies, envelope, node};
 use crate::access::{Denial, Sender, authorize, is_revoked};
 use crate::admin::AdminRequest;
-use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::ClientRequest;
 use crate::gateway::gateway_of;
-use crate::gossip::Gossip;
+use crate::pubsub::{ChannelReply, ChannelRequest};
+use crate::queries::snapshot::SnapshotRequest;
+use crate::quorum::gossip::Gossip;
+use crate::quorum::sync::SyncRequest;
 use crate::replicate::ReplicaRequest;
-use crate::snapshot::SnapshotRequest;
-use crate::sync::SyncRequest;
 use crate::{Address, Body, Envelope, Refusal, Role};
 use Identity::*;
-use anser_model::operation::{Command, PieceCommand};
 use anser_model::ring::{
     AccessAction, AccessChange, CertificateName, Change, ChangeId, ClusterSpec, DcName, MemberChange,
     MemberChanges, MemberState, NodeName, Permission, Record, RosterEntry, Weight, ZoneName,
 };
+use anser_model::types::operation::{Command, PieceCommand};
 use anser_model::{ClusterId, DirectoryId, KeyspaceName, RingVersion};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Samples of the messages of a client that returns to its data centre.
 
 use crate::Body;
-use crate::catch_up::{CatchUpRequest, CopyRequest, RelayedCatchUp};
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use crate::sync::SyncReply;
+use crate::quorum::catch_up::{CatchUpRequest, CopyRequest, RelayedCatchUp};
+use crate::quorum::sync::SyncReply;
 use anser_model::ring::DcName;
 use anser_model::{Hlc, Key, KeyspaceName, RingVersion};
 

@@ -2,14 +2,14 @@
 
 use super::samples::key;
 use crate::Body;
-use crate::changes::{
+use crate::checkpoint::{Checkpoint, PartitionSpan};
+use crate::feed::changes::{
     ChangeEntry, ChangeListing, ListChanges, LookUpChanges, PollShard, PolledReplica, ShardChanges,
 };
-use crate::checkpoint::{Checkpoint, PartitionSpan};
-use crate::pin::PinToken;
-use crate::range::Boundary;
+use crate::queries::pin::PinToken;
+use crate::queries::range::Boundary;
+use crate::queries::scan::{KeyFingerprint, KeySelection, ListKeys, WantedStates};
 use crate::replicate::{ReplicaReply, ReplicaRequest};
-use crate::scan::{KeyFingerprint, KeySelection, ListKeys, WantedStates};
 use anser_model::{GcGeneration, InstanceId, KeyspaceId, PartitionId, RingVersion};
 use bytes::Bytes;
 

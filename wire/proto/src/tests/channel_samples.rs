@@ -1,7 +1,7 @@
 //! Samples of the messages of pub/sub.
 
 use crate::Body;
-use crate::channel::{Broadcast, ChannelMessage, ChannelReply, ChannelRequest, Position};
+use crate::pubsub::{Broadcast, ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_model::KeyspaceId;
 
 pub(super) fn samples() -> Vec<Body> {

@@ -2,12 +2,13 @@
 
 use crate::Body;
 use crate::checkpoint::Checkpoint;
+use crate::checkpoint::ShardId;
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use crate::feed_read::{
-    FeedAction, FeedKey, FeedPage, FeedPageRequest, FeedPoll, FeedReply, FeedRequest, PolledShard, ShardId,
+use crate::feed::read::{
+    FeedAction, FeedKey, FeedPage, FeedPageRequest, FeedPoll, FeedReply, FeedRequest, PolledShard,
 };
-use crate::range::Boundary;
-use crate::scan::KeyContent;
+use crate::queries::range::Boundary;
+use crate::queries::scan::KeyContent;
 use anser_model::ring::DcName;
 use anser_model::{Hlc, InstanceId, Key, KeyspaceId, KeyspaceName, NodeId, PartitionId};
 

@@ -1,10 +1,10 @@
 //! Samples of the messages with which coordinators wait for locks, bypass cut links and forward reads.
 
 use super::samples::{key, node};
-use crate::channel::{Broadcast, ChannelMessage, Position};
+use crate::consensus::register::ExecuteRequest;
 use crate::indirect::{Content, Indirect};
-use crate::register::ExecuteRequest;
-use crate::update::{EarlyRead, ForwardUpdate};
+use crate::pubsub::{Broadcast, ChannelMessage, Position};
+use crate::types::update::{EarlyRead, ForwardUpdate};
 use crate::{Body, OpId};
 use anser_model::{GcGeneration, KeyspaceId, KeyspaceName, RingVersion};
 

@@ -1,7 +1,7 @@
 //! One sample of every gossip message.
 
 use super::samples::{node, rumours};
-use crate::gossip::{DirectoryCheck, DirectoryMark, Gossip, RememberedMark, RingBallot};
+use crate::quorum::gossip::{DirectoryCheck, DirectoryMark, Gossip, RememberedMark, RingBallot};
 use crate::{Body, Version};
 use anser_model::ring::RecordDelta;
 use anser_model::{DirectoryId, RingVersion};

@@ -4,8 +4,8 @@ use super::samples::node;
 use crate::Body;
 use crate::admin::{AdminReply, AdminRequest, Departure};
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use crate::gossip::Gossip;
-use crate::join::{JoinReply, JoinRequest, JoinStatus};
+use crate::quorum::gossip::Gossip;
+use crate::quorum::join::{JoinReply, JoinRequest, JoinStatus};
 use anser_model::ring::{
     Change, ChangeId, DcName, JoinPolicy, JoinPolicyChange, JoinRefusal, NamePattern, NodeName, Weight,
     ZoneName,

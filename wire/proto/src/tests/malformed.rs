@@ -78,7 +78,7 @@ fn oversized_input_is_rejected_before_decoding() {
 #[test]
 fn oversized_envelope_is_rejected_and_leaves_the_buffer_unchanged() {
     let state = bytes::Bytes::from(vec![0; FRAME_BYTES_MAX]);
-    let place = crate::key_location::KeyLocation {
+    let place = crate::quorum::key_location::KeyLocation {
         keyspace: anser_model::KeyspaceId(1),
         partition: anser_model::PartitionId(1),
         gc_generation: anser_model::GcGeneration(1),

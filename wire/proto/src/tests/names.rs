@@ -3,19 +3,19 @@
 use super::register::{action_name, reply_name};
 use super::snapshot_samples::{self, pin_action_name, pin_reply_name};
 use crate::admin::{AdminReply, AdminRequest, Departure, NotChanged};
-use crate::channel::{ChannelReply, ChannelRequest};
 use crate::client::{ClientRequest, ContextArg, Failure, Outcome};
 use crate::gateway::{GatewayReply, GatewayRequest};
-use crate::gossip::Gossip;
 use crate::indirect::Content;
+use crate::pubsub::{ChannelReply, ChannelRequest};
+use crate::queries::scan::WantedStates;
+use crate::quorum::gossip::Gossip;
+use crate::quorum::sync::{KeyRange, SyncReply, SyncRequest};
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
-use crate::scan::WantedStates;
-use crate::sync::{KeyRange, SyncReply, SyncRequest};
-use crate::update::Batch;
+use crate::types::update::Batch;
 use crate::{Body, Refusal};
-use anser_model::operation::Command;
 use anser_model::ring::{AccessAction, Change, ChangeError, JoinPolicyChange};
 use anser_model::state::Supersedes;
+use anser_model::types::operation::Command;
 
 /// Names a message by its innermost distinguishing variant.
 pub(super) fn name(body: &Body) -> String {

@@ -3,14 +3,14 @@
 use super::samples::node;
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use crate::cut::CutReport;
 use crate::damage::{DamageCause, DamageReport, HoleState, HoleWait, KeyspaceDamage};
 use crate::frame::LANE_FRAME_BYTES_MAX;
+use crate::quorum::cut::CutReport;
+use crate::quorum::sync::{LISTED_PARTITIONS_MAX, MemberCondition, SyncReply};
 use crate::risk::{
     CertificateRisks, CorruptionReport, ExpiringClient, GcPauseCause, GcPauseReport, LostPage, RiskReport,
     RisksReply, ScrubStatus,
 };
-use crate::sync::{LISTED_PARTITIONS_MAX, MemberCondition, SyncReply};
 use anser_model::ring::{DiskUsage, HeldHealing, HeldRemoval};
 use anser_model::{Hlc, KeyspaceId, PartitionId};
 

@@ -3,7 +3,7 @@
 use crate::Body;
 use crate::client::{ClientReply, Outcome};
 use crate::objection::Objection;
-use anser_model::operation::Rejection;
+use anser_model::types::operation::Rejection;
 use anser_model::{Hlc, KeyspaceName};
 
 pub(super) fn samples() -> Vec<Body> {

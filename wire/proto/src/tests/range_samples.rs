@@ -4,18 +4,18 @@ use super::samples::{key, node};
 use crate::Body;
 use crate::admin::AdminRequest;
 use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
-use crate::range::{
+use crate::queries::range::{
     Boundary, KeyBounds, ListRange, RangeEntry, RangeListing, RangeOptions, RangeReply, RangeRequest,
 };
-use crate::replicate::{ReplicaReply, ReplicaRequest};
-use crate::scan::{
+use crate::queries::scan::{
     KeyContent, KeyFingerprint, KeySelection, ListKeys, ScanRequest, ScannedKey, WantedStates,
 };
-use crate::sync::{MerkleTreeName, SyncReply};
-use crate::watch::{
+use crate::queries::watch::{
     Arm, ChangesReply, Follow, Following, JournalExcerpt, JournalPosition, Ticket, WaitRequest,
     WatchSelection,
 };
+use crate::quorum::sync::{MerkleTreeName, SyncReply};
+use crate::replicate::{ReplicaReply, ReplicaRequest};
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_model::ring::{Change, ChangeId, Properties};
 use anser_model::{GcGeneration, Hlc, KeyspaceId, KeyspaceName, Level, PartitionId};

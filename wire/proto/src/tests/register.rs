@@ -2,14 +2,16 @@
 
 use super::samples::{key, place};
 use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
-use crate::register::{ExecuteReply, ExecuteRequest, RegisterAction, RegisterReply, RegisterRequest};
+use crate::consensus::register::{
+    ExecuteReply, ExecuteRequest, RegisterAction, RegisterReply, RegisterRequest,
+};
 use crate::replicate::{ReplicaReply, ReplicaRequest};
 use crate::{Body, Refusal};
-use anser_model::operation::{Command, Condition, Entry, Expiry, Rejection, Reply, Revision, Value};
-use anser_model::pages::{FlushId, PageId, PageRef, Pages};
 use anser_model::state::register::{
     Ballot, Keeping, ProposalId, ReplyConfirmation, Request, RequestExtension, Verdict,
 };
+use anser_model::types::operation::{Command, Condition, Entry, Expiry, Rejection, Reply, Revision, Value};
+use anser_model::types::pages::{FlushId, PageId, PageRef, Pages};
 use anser_model::{GcGeneration, Hlc, KeyspaceId, KeyspaceName, Level, RequestId, RingVersion};
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
 //! Samples of relayed writes.
 
 use super::samples::{key, node, place};
-use crate::relay::{Relay, RelayOrigin};
+use crate::quorum::relay::{Relay, RelayOrigin};
 use crate::{Body, OpId};
 use bytes::Bytes;
 

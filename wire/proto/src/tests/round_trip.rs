@@ -4,10 +4,10 @@
 use super::samples::{bodies, envelope, node};
 use crate::client::{ClientRequest, ContextArg, PutRequest};
 use crate::frame::{self, DATAGRAM_BYTES_MAX, FRAME_VERSION, FrameError, LENGTH_BYTES};
-use crate::gossip::{
+use crate::quorum::gossip::{
     DirectoryCheck, DirectoryMark, Gossip, PeerState, RUMOURS_PER_DATAGRAM_MAX, RememberedMark, Rumour,
 };
-use crate::key_location::KeyLocation;
+use crate::quorum::key_location::KeyLocation;
 use crate::replicate::ReplicaRequest;
 use crate::{Address, Body, Envelope, OpId, Role, Tick, TrafficClass};
 use anser_model::{

@@ -8,11 +8,11 @@ use crate::client::{
     ClientReply, ClientRequest, ClusterReply, ContextArg, DifferencesReply, Failure, GetReceipt, GetReply,
     GetRequest, MemberView, Outcome, PutReceipt, PutReply, PutRequest, RepairReply, RingReply, WanLinkReport,
 };
-use crate::gossip::{PeerState, Rumour};
-use crate::key_location::KeyLocation;
+use crate::quorum::gossip::{PeerState, Rumour};
+use crate::quorum::key_location::KeyLocation;
+use crate::quorum::shown_version::ShownVersion;
+use crate::quorum::sync::{KeyRange, MerkleTreeName, SyncReply, SyncRequest};
 use crate::replicate::{PageEntry, PageKey, ReadMode, ReplicaReply, ReplicaRequest};
-use crate::shown_version::ShownVersion;
-use crate::sync::{KeyRange, MerkleTreeName, SyncReply, SyncRequest};
 use crate::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_model::ring::{
     AccessAction, AccessError, Blind, Change, ChangeError, ChangeId, Compression, Conflicts, DcName,

@@ -3,13 +3,13 @@
 use super::samples::node;
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use crate::replicate::{ReplicaReply, ReplicaRequest};
-use crate::scan::{
+use crate::queries::scan::{
     KeyContent, KeyFingerprint, KeyListing, KeySelection, ListKeys, ListedKey, ScanReply, ScanRequest,
     ScannedKey, WantedStates,
 };
-use crate::shown_version::ShownVersion;
-use anser_model::operation::{Collection, Entry, Kind, Revision, Value};
+use crate::quorum::shown_version::ShownVersion;
+use crate::replicate::{ReplicaReply, ReplicaRequest};
+use anser_model::types::operation::{Collection, Entry, Kind, Revision, Value};
 use anser_model::{
     Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceId, KeyspaceName, Level, PartitionId,
 };

@@ -3,19 +3,19 @@
 use super::samples::{key, node};
 use crate::Body;
 use crate::checkpoint::Checkpoint;
+use crate::checkpoint::ShardId;
 use crate::client::{ClientReply, ClientRequest, Outcome};
-use crate::feed_read::ShardId;
-use crate::pin::{PinAction, PinContents, PinObstacle, PinReply, PinRequest, PinToken};
-use crate::range::{Boundary, KeyBounds, ListRange};
-use crate::replicate::{ReplicaReply, ReplicaRequest};
-use crate::scan::{KeySelection, ListKeys, WantedStates};
-use crate::snapshot::{
+use crate::queries::pin::{PinAction, PinContents, PinObstacle, PinReply, PinRequest, PinToken};
+use crate::queries::range::{Boundary, KeyBounds, ListRange};
+use crate::queries::scan::{KeySelection, ListKeys, WantedStates};
+use crate::queries::snapshot::{
     Cut, ExactKey, ExactPage, ExactSelection, KeyPage, NoCut, Pin, PinQuorum, PinnedDraft, PinnedKey,
     PinnedSet, ReadChanges, ReadKeys, ReadPages, SnapshotReply, SnapshotRequest,
 };
-use anser_model::operation::{Entry, Image, Revision, TransactionId, Value};
-use anser_model::pages::{FlushId, PageId, PageRef, Pages};
+use crate::replicate::{ReplicaReply, ReplicaRequest};
 use anser_model::state::register::Register;
+use anser_model::types::operation::{Entry, Image, Revision, TransactionId, Value};
+use anser_model::types::pages::{FlushId, PageId, PageRef, Pages};
 use anser_model::{GcGeneration, Hlc, InstanceId, KeyspaceId, KeyspaceName, PartitionId, RingVersion};
 use bytes::Bytes;
 

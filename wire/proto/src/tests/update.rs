@@ -3,12 +3,12 @@
 use super::samples::{key, place, write};
 use crate::Body;
 use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
-use crate::mismatch::Mismatch;
-use crate::register::ExecuteRequest;
+use crate::consensus::mismatch::Mismatch;
+use crate::consensus::register::ExecuteRequest;
 use crate::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
-use crate::update::{AdoptMint, Applied, ApplyCommands, Batch};
-use anser_model::operation::{Command, Reply, SetCommand, StringCommand};
+use crate::types::update::{AdoptMint, Applied, ApplyCommands, Batch};
 use anser_model::state::Supersedes;
+use anser_model::types::operation::{Command, Reply, SetCommand, StringCommand};
 use anser_model::{GcGeneration, Hlc, KeyspaceName, VersionBody};
 use bytes::Bytes;
 
@@ -53,7 +53,7 @@ pub(super) fn samples() -> Vec<Body> {
         Body::ClientReply(ClientReply {
             clock: Hlc(9),
             outcome: Outcome::Failed(Failure::RevisionMismatch(Mismatch(Some(
-                anser_model::operation::Revision(7),
+                anser_model::types::operation::Revision(7),
             )))),
         }),
         Body::Replicate(ReplicaRequest::MintRemote { place: place(), key: key(), write, is_unread: true }),

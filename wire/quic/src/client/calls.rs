@@ -8,7 +8,7 @@ use crate::stream::outbox::SessionOutbox;
 use crate::stream::writer::Handler;
 use anser_model::{NodeId, RingVersion};
 use anser_proto::frame::{self, FrameError};
-use anser_proto::watch::TICKETS_MAX;
+use anser_proto::queries::watch::TICKETS_MAX;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use foldhash::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

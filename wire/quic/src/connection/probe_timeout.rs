@@ -10,7 +10,7 @@
 //! parameters, declares a longer delay to the node, and reports the same for the node. Acknowledgements are
 //! sent no later than before, and nodes of every release accept the parameter.
 
-use anser_proto::overload::CLIENT_ACK_DELAY_MS_MAX;
+use anser_proto::drivers::overload::CLIENT_ACK_DELAY_MS_MAX;
 use quinn::crypto::{ClientConfig, ExportKeyingMaterialError, HeaderKey, KeyPair, Keys, PacketKey, Session};
 use quinn::{ConnectError, ConnectionId, Side};
 use quinn_proto::TransportError;

@@ -9,7 +9,7 @@
 //!
 //! Invariant: an idle node sends no markers, and an empty queue has no delay even if markers were lost.
 
-use anser_proto::overload::early_refusal::Delay;
+use anser_proto::drivers::overload::early_refusal::Delay;
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock, Weak};

@@ -6,10 +6,10 @@
 mod streams;
 
 use crate::rejection::Rejection;
-use anser_model::operation::{self, Reply};
+use anser_model::types::operation::{self, Reply};
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::frame::{FRAME_BYTES_MAX, MERGED_FRAME_BYTES_MAX};
-use anser_proto::scan::KeyContent;
+use anser_proto::queries::scan::KeyContent;
 use anser_proto::{Body, Capability, Refusal, Version};
 
 /// The rejection of a revoked certificate. Clients before 0.3.0 would report [`Rejection::Revoked`] as
@@ -77,16 +77,16 @@ fn translate_paged(outcome: &mut Outcome) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::operation::{
+    use anser_model::state::register::Register;
+    use anser_model::types::operation::{
         Collection, Entry, Image, Kind, Revision, StreamHeader, StreamRecord, Summary, Value,
     };
-    use anser_model::pages::Pages;
-    use anser_model::state::register::Register;
+    use anser_model::types::pages::Pages;
     use anser_model::{Hlc, Key, RingVersion};
+    use anser_proto::consensus::register::ExecuteReply;
     use anser_proto::objection::Objection;
-    use anser_proto::register::ExecuteReply;
-    use anser_proto::scan::{ScanReply, ScannedKey};
-    use anser_proto::snapshot::{KeyPage, PinnedKey, SnapshotReply};
+    use anser_proto::queries::scan::{ScanReply, ScannedKey};
+    use anser_proto::queries::snapshot::{KeyPage, PinnedKey, SnapshotReply};
 
     fn translated(client: Version, outcome: Outcome) -> Outcome {
         let mut body = Body::ClientReply(ClientReply { clock: Hlc(1), outcome });

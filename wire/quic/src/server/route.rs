@@ -12,7 +12,7 @@ use crate::server::stats::{Direction, Traffic};
 use anser_model::NodeId;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use anser_proto::hello::Purpose;
-use anser_proto::sync::SyncReply;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::{Body, Envelope, Refusal, Role, Tick, TrafficClass};
 use bytes::{Buf, BytesMut};
 use std::sync::Arc;

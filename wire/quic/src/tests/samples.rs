@@ -1,7 +1,7 @@
 //! Messages for this crate's tests.
 
 use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
-use anser_proto::gossip::{DirectoryMark, Gossip};
+use anser_proto::quorum::gossip::{DirectoryMark, Gossip};
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use bytes::Bytes;

@@ -8,8 +8,8 @@ use crate::tls::verify::SERVER_NAME;
 use crate::{ClientEndpoint, Kind, Rejection};
 use anser_model::{DirectoryId, Hlc, Member};
 use anser_proto::client::{ClientReply, Failure, Outcome};
+use anser_proto::consensus::mismatch::Mismatch;
 use anser_proto::hello::{Hello, Purpose};
-use anser_proto::mismatch::Mismatch;
 use anser_proto::{Body, Role, Version};
 
 /// The protocol versions of release 0.1.0.

@@ -11,7 +11,7 @@ use crate::frame::Frame;
 use crate::render::plain;
 use crate::render::stream::missing_for_read;
 use anser_model::Key;
-use anser_model::operation::{
+use anser_model::types::operation::{
     Command, GroupCommand, Rejection, Reply, StreamCommand, StreamEntry, StreamId, StreamRejection,
     StreamReply,
 };

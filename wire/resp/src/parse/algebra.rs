@@ -5,7 +5,7 @@ use crate::combine::{Aggregate, Algebra, Combination, CombineOutput, Operator};
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
-use anser_model::operation::{Command, SetCommand, SortedSetCommand};
+use anser_model::types::operation::{Command, SetCommand, SortedSetCommand};
 use bytes::Bytes;
 
 /// The most keys of one operation, which holds all their members in memory.

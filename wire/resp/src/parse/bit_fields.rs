@@ -6,7 +6,7 @@ use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
 use crate::render::Shape;
-use anser_model::operation::{BitField, FieldAction, Overflow, StringCommand};
+use anser_model::types::operation::{BitField, FieldAction, Overflow, StringCommand};
 
 const OVERFLOWS: [(&str, Overflow); 3] =
     [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];

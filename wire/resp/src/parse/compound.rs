@@ -7,7 +7,7 @@ use crate::compound::{Compound, MoveKeys, Operation};
 use crate::error_reply::ErrorClass;
 use crate::errors::{self, error};
 use crate::frame::Frame;
-use anser_model::operation::End;
+use anser_model::types::operation::End;
 
 const ENDS: [(&str, End); 2] = [("left", End::Front), ("right", End::Back)];
 

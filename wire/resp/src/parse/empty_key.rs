@@ -8,7 +8,7 @@ use crate::combine::{Combination, Combine, OmittedParts};
 use crate::errors;
 use crate::frame::Frame;
 use anser_model::key::{BadKey, VALUE_BYTES_MAX};
-use anser_model::operation::{Command, Environment, Reply, Revision, apply};
+use anser_model::types::operation::{Command, Environment, Reply, Revision, apply};
 use bytes::Bytes;
 
 /// No reply for an absent key depends on these values.

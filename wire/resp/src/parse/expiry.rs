@@ -4,7 +4,7 @@ use super::{Parsed, Request, integer, is};
 use crate::errors::{error, excerpt};
 use crate::frame::Frame;
 use crate::render::Shape;
-use anser_model::operation::{Comparison, Expiry, KeyCommand, Presence};
+use anser_model::types::operation::{Comparison, Expiry, KeyCommand, Presence};
 
 /// The meaning of a time argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

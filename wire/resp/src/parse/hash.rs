@@ -4,7 +4,7 @@ use super::{Parsed, Request, random_pairs};
 use crate::errors::error;
 use crate::number;
 use crate::render::Shape;
-use anser_model::operation::{MapCommand, Rejection};
+use anser_model::types::operation::{MapCommand, Rejection};
 
 pub(crate) fn set(request: &Request, shape: Shape) -> Parsed {
     request.hash(MapCommand::Set(request.pairs(2)?.iter().cloned().map(Into::into).collect()), shape)

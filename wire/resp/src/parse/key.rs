@@ -5,7 +5,7 @@ use crate::action::{Action, KeyspaceAction, TransactionAction};
 use crate::combine::Combination;
 use crate::errors;
 use crate::render::Shape;
-use anser_model::operation::{Command, KeyCommand, PieceCommand};
+use anser_model::types::operation::{Command, KeyCommand, PieceCommand};
 use bytes::Bytes;
 
 /// `DEL` and `EXISTS`.

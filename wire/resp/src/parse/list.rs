@@ -4,7 +4,7 @@ use super::{Parsed, Request, at_least, is, keyword, pop_count, signed_count};
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::render::Shape;
-use anser_model::operation::{End, Kind, ListCommand, Rejection};
+use anser_model::types::operation::{End, Kind, ListCommand, Rejection};
 
 pub(crate) fn push(request: &Request, end: End) -> Parsed {
     request.list(ListCommand::Push { end, items: request.rest(2).to_vec(), needs_key: false }, Shape::Plain)

@@ -5,7 +5,7 @@ use crate::action::{Action, Blocking, Pop};
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
-use anser_model::operation::{Command, End, ListCommand, SortedSetCommand};
+use anser_model::types::operation::{Command, End, ListCommand, SortedSetCommand};
 use bytes::Bytes;
 
 /// The type to pop from.

@@ -5,7 +5,7 @@ use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
 use crate::render::Shape;
-use anser_model::operation::{Bound, End, MemberRange, Score, SortedSetCommand};
+use anser_model::types::operation::{Bound, End, MemberRange, Score, SortedSetCommand};
 use bytes::Bytes;
 
 /// The meaning of a range's bounds.

@@ -7,7 +7,7 @@ use crate::frame::Frame;
 use crate::number;
 use crate::pattern::Pattern;
 use crate::render::Shape;
-use anser_model::operation::{Command, Kind, PieceCommand};
+use anser_model::types::operation::{Command, Kind, PieceCommand};
 use bytes::Bytes;
 
 /// The default of `COUNT`.

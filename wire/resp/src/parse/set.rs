@@ -3,7 +3,7 @@
 use super::{Parsed, Request, pop_count, signed_count};
 use crate::errors;
 use crate::render::Shape;
-use anser_model::operation::SetCommand;
+use anser_model::types::operation::SetCommand;
 
 pub(crate) fn contains(request: &Request, shape: Shape) -> Parsed {
     request.set(SetCommand::Contains(request.rest(2).to_vec()), shape)

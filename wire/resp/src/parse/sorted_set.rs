@@ -6,7 +6,7 @@ use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
 use crate::render::Shape;
-use anser_model::operation::{End, Rejection, Score, SortedSetCommand};
+use anser_model::types::operation::{End, Rejection, Score, SortedSetCommand};
 use bytes::Bytes;
 
 /// `ZADD`, and `ZINCRBY`, which Redis parses as `ZADD INCR`.

@@ -4,7 +4,9 @@ use super::{Parsed, Request, integer, is, stream_id};
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::render::Shape;
-use anser_model::operation::{End, Kind, NewStreamId, StreamCommand, StreamId, StreamTrim, TrimThreshold};
+use anser_model::types::operation::{
+    End, Kind, NewStreamId, StreamCommand, StreamId, StreamTrim, TrimThreshold,
+};
 use bytes::Bytes;
 
 /// The options that `XADD` and `XTRIM` share.

@@ -10,7 +10,7 @@ use crate::frame::Frame;
 use crate::number;
 use crate::render::Shape;
 use crate::render::stream::{StreamForm, StreamShape};
-use anser_model::operation::{ClaimOptions, Claimant, DeliveryTime, GroupCommand, StreamCommand};
+use anser_model::types::operation::{ClaimOptions, Claimant, DeliveryTime, GroupCommand, StreamCommand};
 
 /// A read that fails without the key.
 const NEEDS_KEY: StreamCommand = StreamCommand::Info { full: None };

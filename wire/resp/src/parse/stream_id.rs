@@ -3,7 +3,7 @@
 use crate::errors::error;
 use crate::frame::Frame;
 use crate::number;
-use anser_model::operation::{NewStreamId, StreamId};
+use anser_model::types::operation::{NewStreamId, StreamId};
 use bytes::Bytes;
 
 /// Redis accepts no longer ID, even if it has leading zeros.

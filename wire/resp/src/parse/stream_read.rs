@@ -7,7 +7,7 @@ use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
 use crate::render::stream::missing_for_read;
-use anser_model::operation::{Command, GroupCommand, StreamCommand};
+use anser_model::types::operation::{Command, GroupCommand, StreamCommand};
 use bytes::Bytes;
 
 const NEW_WITHOUT_GROUP: &str =

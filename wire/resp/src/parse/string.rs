@@ -8,7 +8,7 @@ use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
 use crate::render::Shape;
-use anser_model::operation::{BitRange, Command, Expiry, Kind, Presence, StringCommand};
+use anser_model::types::operation::{BitRange, Command, Expiry, Kind, Presence, StringCommand};
 use bytes::Bytes;
 
 /// The number of bits in the largest string of Redis, which determines the error for an offset.

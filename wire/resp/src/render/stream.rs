@@ -2,7 +2,7 @@
 
 use crate::errors::{error, excerpt};
 use crate::frame::Frame;
-use anser_model::operation::{
+use anser_model::types::operation::{
     ConsumerInfo, GroupInfo, PendingEntry, Rejection, Reply, StreamEntry, StreamId, StreamInfo,
     StreamRejection, StreamReply,
 };

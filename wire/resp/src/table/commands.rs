@@ -18,8 +18,8 @@ use crate::parse::{
 use crate::pubsub::{PubSubQuery, TopicKind};
 use crate::render::Shape::{self, Plain};
 use crate::sentinel::SentinelQuery;
-use anser_model::operation::End::{Back, Front};
-use anser_model::operation::{
+use anser_model::types::operation::End::{Back, Front};
+use anser_model::types::operation::{
     GroupCommand, KeyCommand, ListCommand, MapCommand, SetCommand, SortedSetCommand, StringCommand,
 };
 

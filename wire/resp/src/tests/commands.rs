@@ -3,7 +3,7 @@
 use super::{NOW_MS, Server, encode, shown, words};
 use crate::table::{CommandClass, specs};
 use crate::{Action, Blocking, Frame, Protocol, lookup, parse};
-use anser_model::operation::{Reply, Score};
+use anser_model::types::operation::{Reply, Score};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;

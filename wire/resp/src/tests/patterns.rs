@@ -1,7 +1,7 @@
 //! Glob patterns.
 
 use crate::{Pattern, Scan};
-use anser_model::operation::Kind;
+use anser_model::types::operation::Kind;
 use proptest::prelude::*;
 
 fn matches(pattern: &str, text: &str) -> bool {

@@ -2,17 +2,17 @@
 
 use super::*;
 use crate::scans::registers::{decide, promise, value};
-use anser_model::operation::{Command, PieceCommand};
 use anser_model::state::register::{Ballot, Register};
 use anser_model::state::{Supersedes, TokenClocks, Write};
+use anser_model::types::operation::{Command, PieceCommand};
 use anser_model::{DotAuthor, GcGeneration, Hlc, Key, KeyState, RequestId, VersionBody};
-use anser_proto::changes::{ChangeEntry, ChangeListing};
 use anser_proto::client::{Failure, PutRequest};
-use anser_proto::feed_read::{FeedKey, FeedPage, FeedPageRequest};
+use anser_proto::feed::changes::{ChangeEntry, ChangeListing};
+use anser_proto::feed::read::{FeedKey, FeedPage, FeedPageRequest};
 use anser_proto::objection::Objection;
-use anser_proto::range::Boundary;
+use anser_proto::queries::range::Boundary;
+use anser_proto::queries::scan::{KeyContent, KeyFingerprint, WantedStates};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::scan::{KeyContent, KeyFingerprint, WantedStates};
 use anser_proto::{Body, Refusal};
 use std::collections::{BTreeMap, VecDeque};
 

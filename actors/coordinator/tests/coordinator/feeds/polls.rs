@@ -3,10 +3,10 @@
 use super::*;
 use anser_model::RingVersion;
 use anser_proto::Body;
-use anser_proto::changes::{PolledReplica, ShardChanges};
 use anser_proto::client::Failure;
-use anser_proto::feed_read::FeedPoll;
-use anser_proto::gossip::PeerState;
+use anser_proto::feed::changes::{PolledReplica, ShardChanges};
+use anser_proto::feed::read::FeedPoll;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 
 fn poll() -> FeedRequest {

@@ -1,7 +1,7 @@
 //! The choice of a proposer: forwarding, failover, and the marking of retries.
 
 use super::*;
-use anser_proto::register::ExecuteReply;
+use anser_proto::consensus::register::ExecuteReply;
 
 pub(super) const FORWARD: &str = "forward_execute";
 /// The silence before a probe, and the wait for its answer.

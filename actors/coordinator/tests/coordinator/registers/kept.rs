@@ -2,8 +2,8 @@
 
 use super::*;
 use anser_machine::{Event, Fact};
-use anser_model::operation::StringCommand;
 use anser_model::state::register::{KEPT_BYTES_PER_RECEIVER_MAX, Keeping, ReplyConfirmation};
+use anser_model::types::operation::StringCommand;
 use anser_proto::Version;
 
 const TAKE: Command = Command::String(StringCommand::GetAndDelete);

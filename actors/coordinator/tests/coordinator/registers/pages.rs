@@ -1,11 +1,11 @@
 //! Paged collections whose pages are missing, and the refusal of page keys and commands to clients.
 
 use super::*;
-use anser_model::operation::{KeyCommand, PageCommand, SetCommand};
-use anser_model::pages::{PAGE_KEY_PREFIX, PageId, PageRef, PageSizes, Pages};
 use anser_model::state::register::Paging;
+use anser_model::types::operation::{KeyCommand, PageCommand, SetCommand};
+use anser_model::types::pages::{PAGE_KEY_PREFIX, PageId, PageRef, PageSizes, Pages};
 use anser_proto::client::ClientReply;
-use anser_proto::register::ExecuteReply;
+use anser_proto::consensus::register::ExecuteReply;
 
 const POP: Command = Command::Set(SetCommand::Pop(1));
 

@@ -3,9 +3,9 @@
 use super::*;
 use anser_machine::{Op, OutcomeKind};
 use anser_model::Level;
-use anser_model::operation::Revision;
+use anser_model::types::operation::Revision;
 use anser_proto::client::{ContextArg, GetReply, GetRequest, PutRequest};
-use anser_proto::mismatch::Mismatch;
+use anser_proto::consensus::mismatch::Mismatch;
 use anser_proto::replace;
 
 fn put_request(bank: &mut Bank, value: &'static str, context: ContextArg) -> PutRequest {

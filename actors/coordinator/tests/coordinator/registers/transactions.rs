@@ -1,8 +1,8 @@
 //! The proposer's part in transactions: parking calls, resolving intents and finishing records.
 
 use super::*;
-use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
-use anser_proto::register::ExecuteReply;
+use anser_model::types::operation::{Age, Claim, TransactionCommand, TransactionId};
+use anser_proto::consensus::register::ExecuteReply;
 
 /// The transaction that holds the key. A lower number is older.
 const HOLDER: u8 = 5;

@@ -2,11 +2,11 @@
 
 use super::*;
 use anser_machine::{Event, Fact, Op};
-use anser_model::operation::{
+use anser_model::token::RevisionToken;
+use anser_model::types::operation::{
     Collection, Expiry, Image, KeyCommand, Kind, SetCommand, StreamCommand, StreamHeader, StreamRecord,
     TransactionCommand, Value,
 };
-use anser_model::token::RevisionToken;
 use anser_proto::client::{ContextArg, GetRequest, PutRequest};
 use anser_proto::replace;
 

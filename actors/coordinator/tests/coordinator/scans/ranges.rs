@@ -3,8 +3,9 @@
 use super::*;
 use anser_model::Key;
 use anser_model::group::{GroupRange, KeyGroup};
-use anser_proto::range::{
-    KeyBounds, ListRange, RangeEntry, RangeListing, RangeOptions, RangeQuery, RangeReply, RangeRequest,
+use anser_proto::drivers::range::RangeQuery;
+use anser_proto::queries::range::{
+    KeyBounds, ListRange, RangeEntry, RangeListing, RangeOptions, RangeReply, RangeRequest,
 };
 use std::collections::{BTreeMap, VecDeque};
 

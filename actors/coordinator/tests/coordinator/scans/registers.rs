@@ -2,14 +2,16 @@
 
 use super::{Stored, asked, list, page, request, scan, shown};
 use crate::rig::*;
-use anser_model::operation::{Command, Condition, Entry, Expiry, PieceCommand, Reply, Revision, Value};
 use anser_model::state::register::{Ballot, ProposingReplica, Register, Request, Room};
+use anser_model::types::operation::{
+    Command, Condition, Entry, Expiry, PieceCommand, Reply, Revision, Value,
+};
 use anser_model::{Hlc, KeyState, KeyspaceId, Level, RequestId, RingVersion};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::gossip::PeerState;
-use anser_proto::register::{ExecuteReply, RegisterAction, RegisterReply};
+use anser_proto::consensus::register::{ExecuteReply, RegisterAction, RegisterReply};
+use anser_proto::queries::scan::{KeyContent, KeySelection, LARGE_STATE_BYTES, ScanRequest};
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::scan::{KeyContent, KeySelection, LARGE_STATE_BYTES, ScanRequest};
 use anser_proto::{Body, Envelope, Refusal};
 use bytes::Bytes;
 

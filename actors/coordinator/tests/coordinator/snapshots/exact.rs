@@ -5,13 +5,13 @@ use super::{BANK, INVALID, answer, ask, reply, rig_of};
 use crate::rig::*;
 use anser_machine::{Event, Fact};
 use anser_model::{KeyState, PartitionId};
-use anser_proto::changes::{ChangeEntry, ChangeListing};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::pin::PinReply;
-use anser_proto::range::Boundary;
+use anser_proto::feed::changes::{ChangeEntry, ChangeListing};
+use anser_proto::queries::pin::PinReply;
+use anser_proto::queries::range::Boundary;
+use anser_proto::queries::scan::KeyFingerprint;
+use anser_proto::queries::snapshot::{ExactSelection, ReadChanges, SnapshotReply, SnapshotRequest};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::scan::KeyFingerprint;
-use anser_proto::snapshot::{ExactSelection, ReadChanges, SnapshotReply, SnapshotRequest};
 use anser_proto::{Body, Envelope, Version};
 
 fn upgraded() -> Rig {

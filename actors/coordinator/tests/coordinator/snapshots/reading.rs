@@ -2,18 +2,20 @@
 
 use super::{BANK, INVALID, action, answer, ask, number, pin, reply, rig_of, token};
 use crate::rig::*;
-use anser_model::operation::{Command, Condition, Expiry, Value};
-use anser_model::pages::{FlushId, Page};
 use anser_model::state::register::{ProposingReplica, Register, Request, Room};
+use anser_model::types::operation::{Command, Condition, Expiry, Value};
+use anser_model::types::pages::{FlushId, Page};
 use anser_model::{Hlc, KeyState, PartitionId, RequestId};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::gossip::PeerState;
 use anser_proto::objection::Objection;
-use anser_proto::pin::{PinAction, PinReply};
-use anser_proto::range::{RangeEntry, RangeListing};
+use anser_proto::queries::pin::{PinAction, PinReply};
+use anser_proto::queries::range::{RangeEntry, RangeListing};
+use anser_proto::queries::scan::{KeyFingerprint, KeySelection, WantedStates};
+use anser_proto::queries::snapshot::{
+    PinQuorum, PinnedSet, ReadKeys, ReadPages, SnapshotReply, SnapshotRequest,
+};
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::scan::{KeyFingerprint, KeySelection, WantedStates};
-use anser_proto::snapshot::{PinQuorum, PinnedSet, ReadKeys, ReadPages, SnapshotReply, SnapshotRequest};
 use anser_proto::{Body, Envelope};
 use bytes::Bytes;
 

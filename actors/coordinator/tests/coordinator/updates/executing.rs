@@ -3,7 +3,7 @@
 use super::*;
 use anser_machine::{Event, Fact};
 use anser_model::Level;
-use anser_model::operation::{COMMANDS_MAX, Comparison, KeyCommand};
+use anser_model::types::operation::{COMMANDS_MAX, Comparison, KeyCommand};
 use anser_proto::Version;
 use anser_proto::objection::Objection;
 

@@ -3,7 +3,7 @@
 use super::*;
 use anser_model::Level;
 use anser_model::ring::DcName;
-use anser_proto::update::{EarlyRead, ForwardUpdate};
+use anser_proto::types::update::{EarlyRead, ForwardUpdate};
 
 /// Each node has its own data centre, and node 2 is the key's executor.
 fn three_sites() -> Store {

@@ -1,11 +1,13 @@
 //! Read commands, and plain gets, puts and scans of keys with cells.
 
 use super::*;
-use anser_model::operation::{Kind, Value};
+use anser_model::types::operation::{Kind, Value};
 use anser_model::{KeyspaceId, Level, PartitionId};
 use anser_proto::client::{ContextArg, GetRequest, PutRequest};
+use anser_proto::queries::scan::{
+    KeyContent, KeyFingerprint, KeyListing, KeySelection, ListedKey, ScanRequest,
+};
 use anser_proto::replace;
-use anser_proto::scan::{KeyContent, KeyFingerprint, KeyListing, KeySelection, ListedKey, ScanRequest};
 
 const MEMBERS: Command = Command::Set(SetCommand::Members);
 const RENDERED: &str = r#"{"type":"set","items":["x"]}"#;

@@ -1,7 +1,7 @@
 //! The lone unconditional `Set`, which runs as a blind put.
 
 use super::*;
-use anser_model::operation::KeyCommand;
+use anser_model::types::operation::KeyCommand;
 use anser_proto::client::PutReply;
 
 fn with_remote_executor() -> Store {

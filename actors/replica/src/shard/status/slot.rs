@@ -2,7 +2,7 @@
 //!
 //! A slot is written in the oldest format that can hold it, which is also the shortest.
 
-use super::feeds::StoredFeeds;
+use super::feed::StoredFeeds;
 use super::holes::{StoredHoles, StoredKeys};
 use super::sole_replicas::StoredTrees;
 use super::writers::StoredWriters;

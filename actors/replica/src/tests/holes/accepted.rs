@@ -4,7 +4,7 @@ use super::*;
 use crate::tests::rebuild::replacement_config;
 use anser_machine::{AcceptedLoss, PeerView};
 use anser_model::state::register::{Ballot, Register};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 
 /// Accepts the loss of the damaged sole replicas, and of every partition with only these nodes intact.
 fn accept(node: &mut Node, intact: &[u8]) {

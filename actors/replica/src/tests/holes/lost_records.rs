@@ -3,7 +3,7 @@
 use super::*;
 use anser_machine::Superseded;
 use anser_model::state::register::Ballot;
-use anser_proto::register::{RegisterAction, RegisterRequest};
+use anser_proto::consensus::register::{RegisterAction, RegisterRequest};
 
 fn filled() -> Node {
     Node::filled(ring(), SMALL_BYTES).upgraded()

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::tests::listings::all_of;
-use anser_proto::register::{RegisterAction, RegisterRequest};
+use anser_proto::consensus::register::{RegisterAction, RegisterRequest};
 
 #[test]
 fn a_corrupt_block_costs_only_its_keys() {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::tests::listings::{all_of, list};
-use anser_model::operation::{Kind, SetCommand};
+use anser_model::types::operation::{Kind, SetCommand};
 
 #[test]
 fn a_collection_is_listed_with_its_type_and_the_same_fingerprint() {

@@ -3,8 +3,8 @@
 use super::*;
 use crate::tests::listings::{all_of, list};
 use anser_machine::SpaceLevel;
-use anser_model::operation::{End, ListCommand, PageCommand};
-use anser_model::pages::{Flush, FlushStep, PAGE_KEY_PREFIX, Page, PageKeys};
+use anser_model::types::operation::{End, ListCommand, PageCommand};
+use anser_model::types::pages::{Flush, FlushStep, PAGE_KEY_PREFIX, Page, PageKeys};
 
 fn push(seq: u64) -> Request {
     let items = vec![Bytes::from(vec![0; 20_000]); 2];

@@ -8,11 +8,13 @@ mod reading;
 use super::*;
 use crate::tests::listings::all_of;
 use anser_machine::{CompactionInputs, PinEnd};
-use anser_model::pages::{FlushId, PageId, PageKeys};
 use anser_model::ring::Keyspace;
+use anser_model::types::pages::{FlushId, PageId, PageKeys};
 use anser_model::{KeyspaceName, PartitionId};
-use anser_proto::pin::{HOLD_US_MAX, PinAction, PinContents, PinObstacle, PinReply, PinRequest, PinToken};
-use anser_proto::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
+use anser_proto::queries::pin::{
+    HOLD_US_MAX, PinAction, PinContents, PinObstacle, PinReply, PinRequest, PinToken,
+};
+use anser_proto::queries::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
 use anser_storage::StoreKey;
 use anser_storage::conformance::table_store::MemoryTables;
 use std::cell::{RefCell, RefMut};

@@ -3,11 +3,11 @@
 use super::admission::refusal;
 use super::*;
 use anser_machine::{DiskSpace, SpaceLevel};
-use anser_model::operation::{
+use anser_model::types::operation::{
     Age, Claim, GroupCommand, KeyCommand, NewStreamId, SetCommand, StreamCommand, TransactionCommand,
     TransactionId,
 };
-use anser_model::pages::{FlushId, PageId, PageKeys};
+use anser_model::types::pages::{FlushId, PageId, PageKeys};
 use anser_proto::Version;
 
 const MIB: usize = 1 << 20;

@@ -3,7 +3,7 @@
 use super::*;
 use crate::shard::fence::Fence;
 use anser_model::state::register::Keeping;
-use anser_proto::sync::SyncRequest;
+use anser_proto::quorum::sync::SyncRequest;
 
 /// A floor above every timestamp of these tests.
 const FLOOR_MS: u64 = WALL_MS + 1_000;

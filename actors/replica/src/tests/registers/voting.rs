@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::tests::repair::{next_range_request, range, request_repair};
-use anser_proto::sync::KeyRange;
+use anser_proto::quorum::sync::KeyRange;
 
 fn voted(promised: Ballot, newer: Option<&Register>) -> Body {
     reply(RegisterReply::Voted { promised, newer: newer.map(encode) })

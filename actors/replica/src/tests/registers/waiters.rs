@@ -4,8 +4,8 @@
 use super::*;
 use crate::tests::journals::{follow, whole};
 use crate::tests::waiters::arm;
-use anser_model::operation::{Age, Claim, TransactionCommand, TransactionId};
-use anser_proto::watch::WatchSelection;
+use anser_model::types::operation::{Age, Claim, TransactionCommand, TransactionId};
+use anser_proto::queries::watch::WatchSelection;
 
 #[test]
 fn only_a_new_revision_or_a_removal_notifies_a_waiter() {

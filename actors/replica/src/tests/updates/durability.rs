@@ -1,8 +1,8 @@
 //! I-45: a state with cells leaves the shard only once it is durable, on every path.
 
 use super::*;
-use anser_proto::scan::{KeySelection, ListKeys, WantedStates};
-use anser_proto::sync::KeyRange;
+use anser_proto::queries::scan::{KeySelection, ListKeys, WantedStates};
+use anser_proto::quorum::sync::KeyRange;
 
 /// An empty replica for each durability.
 fn both_durabilities() -> [Bench; 2] {

@@ -1,9 +1,9 @@
 //! A batch is executed in one step, and a refused one leaves no trace.
 
 use super::*;
-use anser_model::operation::StringCommand;
 use anser_model::ring::QuorumKind;
 use anser_model::state::register::{Ballot, Register};
+use anser_model::types::operation::StringCommand;
 
 fn refusal(answers: &[Answer]) -> Option<Refusal> {
     answers.iter().find_map(|(_, body)| if let Body::Refused(refusal) = body { Some(*refusal) } else { None })

@@ -1,7 +1,7 @@
 //! The executor's check of an unread put, and the adoption of its state by the coordinator's replica.
 
 use super::*;
-use anser_proto::update::AdoptMint;
+use anser_proto::types::update::AdoptMint;
 
 fn mint_unread(bench: &mut Bench, write: Write) -> (u64, Vec<Answer>) {
     let place = bench.place(&key("k"));

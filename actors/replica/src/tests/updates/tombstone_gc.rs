@@ -1,9 +1,9 @@
 //! Tombstone GC never erases a live or merely expired collection, and eventually erases every absent one.
 
 use super::*;
-use anser_model::operation::MapCommand;
-use anser_proto::register::ExecuteRequest;
-use anser_proto::sync::SyncRequest;
+use anser_model::types::operation::MapCommand;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::quorum::sync::SyncRequest;
 
 const HOUR_MS: u64 = 3_600_000;
 

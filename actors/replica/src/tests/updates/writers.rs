@@ -3,7 +3,7 @@
 use super::*;
 use crate::shard::ReplicaStatus;
 use anser_model::ring::Keyspace;
-use anser_proto::sync::{MerkleTreeName, SyncRequest};
+use anser_proto::quorum::sync::{MerkleTreeName, SyncRequest};
 
 /// A key for which `matches` holds.
 fn name_where(matches: impl Fn(&str) -> bool) -> String {
@@ -126,7 +126,7 @@ fn updates_after_a_handoff_do_not_remove_the_cells_that_were_handed_off() {
 #[test]
 fn a_handoff_changes_the_instance_id_that_minted_a_plain_string() {
     let (mut bench, name) = fallback();
-    let value = anser_model::operation::Value::Bytes("v".into());
+    let value = anser_model::types::operation::Value::Bytes("v".into());
     bench.update(&name, &[Command::Key(KeyCommand::Write { value, expiry: Expiry::Never })]);
     let instance = bench.replica.instance_id();
     drop_hints(&mut bench, &name);

@@ -9,10 +9,10 @@ use crate::store::{install, log};
 use crate::table::{self, chunk};
 use anser_machine::{CompactionInputs, FrozenMemtable, MemtableEntry, Superseded, TableId};
 use anser_model::merkle::Fingerprint;
-use anser_model::operation::{Command, Condition, Expiry, Value};
 use anser_model::ring::{Compression, KeyPosition};
 use anser_model::state::register::{Ballot, ProposingReplica, Register, Request, Room};
 use anser_model::state::{Supersedes, Write};
+use anser_model::types::operation::{Command, Condition, Expiry, Value};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyspaceId, NodeId, RequestId, VersionBody};
 
 const SHARDS: u32 = 2;

@@ -9,9 +9,9 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::NodeId;
-use anser_proto::catch_up::{CatchUpRequest, RelayedCatchUp};
-use anser_proto::site::covers_local_reads;
-use anser_proto::sync::SyncReply;
+use anser_proto::drivers::site::covers_local_reads;
+use anser_proto::quorum::catch_up::{CatchUpRequest, RelayedCatchUp};
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::{Body, Tick};
 
 /// The least interval between two relayed requests with one subject.

@@ -3,7 +3,7 @@
 use super::*;
 use anser_model::KeyspaceName;
 use anser_proto::Version;
-use anser_proto::catch_up::CatchUpRequest;
+use anser_proto::quorum::catch_up::CatchUpRequest;
 
 const TREES: usize = PARTITIONS as usize;
 

@@ -16,7 +16,7 @@ use crate::output::{self, json::Explained, warnings};
 use anser_client::ring::{NodeName, Ring};
 use anser_client::{Client, ClusterReply, HostPort, HostProfile};
 use anser_model::ring::DcName;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_quic::CallError;
 use std::cell::Cell;
 use std::collections::BTreeMap;

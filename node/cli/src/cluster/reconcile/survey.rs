@@ -7,7 +7,7 @@ use anser_client::{ClusterReply, HostPort, HostProfile};
 use anser_model::ring::NodeName;
 use anser_proto::admin::{AdminReply, AdminRequest, NodeDescription};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_proto::{Body, Role};
 use anser_quic::{CallError, ClientEndpoint, Credentials};
 use std::collections::HashMap;

@@ -4,7 +4,7 @@
 
 use crate::failure::{Failure, FailureKind};
 use crate::output;
-use anser_model::operation::Score;
+use anser_model::types::operation::Score;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;

@@ -52,9 +52,9 @@ mod tests {
     use super::*;
     use anser_machine::Superseded;
     use anser_model::merkle::Fingerprint;
-    use anser_model::operation::{Age, Claim, Command, TransactionCommand, TransactionId};
     use anser_model::ring::KeyPosition;
     use anser_model::state::register::{ProposingReplica, Request, Room};
+    use anser_model::types::operation::{Age, Claim, Command, TransactionCommand, TransactionId};
     use anser_model::{Hlc, Key, KeyState, KeyspaceId, PartitionId, RequestId};
     use anser_storage::StoreKey;
     use bytes::Bytes;

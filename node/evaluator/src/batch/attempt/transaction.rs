@@ -9,8 +9,9 @@ use crate::batch::evaluation::BatchEvaluation;
 use crate::batch::host::{BatchHost, CallFailure};
 use crate::batch::interruption::Interruption;
 use anser_model::Key;
-use anser_model::operation::{Command, PieceCommand, Reply};
-use anser_proto::transaction::{COMMAND_BYTES_MAX, RunEnding, Step, TransactionLimit};
+use anser_model::types::operation::{Command, PieceCommand, Reply};
+use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
+use anser_proto::drivers::transaction::{RunEnding, Step};
 use std::time::Duration;
 
 /// The further time of a request for each MiB in the batch's keys. However small its commands are, a lock

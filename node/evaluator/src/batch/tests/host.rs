@@ -2,14 +2,14 @@
 
 use crate::batch::{BatchCall, BatchHost, CallOutcome, ErrorScope, Evaluated, Queues, Turn, run_alone};
 use crate::{Halt, KeyStep, Workspace, WorkspaceLimits};
-use anser_model::operation::{
+use anser_model::state::register::{self, Paging, ProposingReplica, Register, Request, Room, Verdict};
+use anser_model::types::operation::{
     Command, Environment, PageCommand, PieceCommand, Reply, Revision, TransactionCommand,
 };
-use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
-use anser_model::state::register::{self, Paging, ProposingReplica, Register, Request, Room, Verdict};
+use anser_model::types::pages::{Flush, FlushStep, PageSizes, Pages};
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::Tick;
-use anser_proto::transaction::{self, Part, PartError, TransactionDriver};
+use anser_proto::drivers::transaction::{self, Part, PartError, TransactionDriver};
 use anser_resp::Frame;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};

@@ -13,8 +13,8 @@ use crate::http::problem::Problem;
 use crate::store::{Locks, Scope, StoreError};
 use crate::time_slice::TimeSlice;
 use anser_model::Key;
-use anser_model::operation::{Command, Reply};
-use anser_proto::transaction::RunEnding;
+use anser_model::types::operation::{Command, Reply};
+use anser_proto::drivers::transaction::RunEnding;
 use tokio::time::{Instant, sleep};
 
 /// Why a run has not committed.

@@ -12,7 +12,7 @@ use crate::http::json_writer::value_bytes;
 use crate::http::problem::Problem;
 use crate::store::Scope;
 use anser_model::Key;
-use anser_model::operation::Revision;
+use anser_model::types::operation::Revision;
 use anser_proto::client::GetReply;
 use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;

@@ -9,7 +9,7 @@ use crate::http::documents::{VersionJson, revision_of};
 use crate::http::json_text::{Document, JsonBody, JsonText, ValueJson};
 use crate::http::problem::Problem;
 use crate::store::StoreError;
-use anser_model::operation::{Reply, Revision};
+use anser_model::types::operation::{Reply, Revision};
 use anser_proto::client::ShownVersion;
 use bytes::Bytes;
 use serde::Serialize;

@@ -10,14 +10,14 @@ use crate::http::buffers::Buffers;
 use crate::http::problem::Problem;
 use crate::store::Scope;
 use crate::store::fake::{self, FakeNode, reply};
-use anser_model::operation::{Command, Condition, Reply, Revision, TransactionCommand};
-use anser_model::pages::PAGE_KEY_PREFIX;
+use anser_model::types::operation::{Command, Condition, Reply, Revision, TransactionCommand};
+use anser_model::types::pages::PAGE_KEY_PREFIX;
 use anser_model::{Dot, DotAuthor, InstanceId, KeyspaceId, Level, NodeId, RequestId, RingVersion};
 use anser_proto::Body;
 use anser_proto::client::{
     ClientRequest, Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, ShownVersion,
 };
-use anser_proto::register::ExecuteReply;
+use anser_proto::consensus::register::ExecuteReply;
 use axum::body::to_bytes;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

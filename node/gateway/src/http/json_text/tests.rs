@@ -5,7 +5,7 @@ use crate::http::buffers::Buffers;
 use crate::http::documents::ChangeJson;
 use crate::http::json_writer::{JsonWriter, value_bytes};
 use crate::http::problem::Problem;
-use anser_model::operation::{Collection, Score, StreamEntry, StreamHeader, StreamId, StreamRecord};
+use anser_model::types::operation::{Collection, Score, StreamEntry, StreamHeader, StreamId, StreamRecord};
 use anser_model::{Dot, DotAuthor, InstanceId, Key, KeyspaceName, NodeId};
 use anser_proto::client::ShownVersion;
 use axum::body::to_bytes;

@@ -12,7 +12,7 @@ use crate::http::json_writer::{JsonWriter, value_bytes};
 use crate::http::problem::Problem;
 use crate::store::{Scope, WatchLoop};
 use anser_model::group::GroupRange;
-use anser_proto::watch::{KeyDifference, RangeWatcher, ReadBy};
+use anser_proto::drivers::watch::{KeyDifference, RangeWatcher, ReadBy};
 use std::time::{Duration, Instant};
 
 /// Follows the first listing. Its data is a JSON object, since clients may parse the data of every event

@@ -3,7 +3,7 @@
 use super::*;
 use crate::store::fake;
 use anser_evaluator::LoadedKeys;
-use anser_model::operation::Command;
+use anser_model::types::operation::Command;
 
 const BUDGET_BYTES: usize = 4 << 20;
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use super::watch::run_probe;
 use super::*;
 use crate::store::fake;
-use anser_model::operation::ListCommand;
+use anser_model::types::operation::ListCommand;
 use futures_util::FutureExt;
 use tokio_util::sync::CancellationToken;
 

@@ -3,7 +3,7 @@
 //! Invariant: a command gets the result that it would get in a request of its own, at the same position.
 
 use crate::store::{StoreError, may_list};
-use anser_model::operation::{
+use anser_model::types::operation::{
     COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, REQUEST_REPLY_BYTES_MAX, Rejection, Reply, StringCommand,
 };
 

@@ -16,7 +16,7 @@ use crate::redis::session::{Session, pubsub, unexpected_reply};
 use crate::redis::transaction::{self, ScriptCall};
 use crate::store::StoreError;
 use anser_model::Key;
-use anser_model::operation::{COMMANDS_MAX, Command, Reply};
+use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
 use anser_resp::{Combine, Frame, Publication, Render};
 use std::rc::Rc;
 use std::task::Context;

@@ -5,7 +5,7 @@
 
 use crate::redis::outcome::{self, JointResult, REPLY_BYTES_MAX};
 use crate::store::StoreError;
-use anser_model::operation::Reply;
+use anser_model::types::operation::Reply;
 use anser_resp::{Combine, Frame, Protocol};
 use std::collections::VecDeque;
 

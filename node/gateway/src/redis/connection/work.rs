@@ -9,7 +9,7 @@ use crate::cause::Cause;
 use crate::redis::session::Session;
 use crate::redis::transaction::ScriptCall;
 use crate::store::StoreError;
-use anser_model::operation::{Command, Reply};
+use anser_model::types::operation::{Command, Reply};
 use anser_resp::{Protocol, Render};
 use tokio::time::Instant;
 

@@ -9,8 +9,8 @@ use anser_model::ring::{AccessAction, AccessChange, CertificateName, Change, Cha
 use anser_model::{Key, KeyspaceId};
 use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::range::{Boundary, RangeReply};
-use anser_proto::scan::{KeyContent, ScanReply, ScannedKey};
+use anser_proto::queries::range::{Boundary, RangeReply};
+use anser_proto::queries::scan::{KeyContent, ScanReply, ScannedKey};
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};

@@ -6,8 +6,8 @@
 use super::Session;
 use crate::store::{Abandonment, KeyClaim, StoreError, WriteSet, WriteTarget};
 use anser_model::Key;
-use anser_model::operation::{Command, Reply};
 use anser_model::ring::Permission;
+use anser_model::types::operation::{Command, Reply};
 use anser_resp::{Action, KeyspaceAction, ScriptAction};
 use futures_util::FutureExt;
 use std::pin::pin;

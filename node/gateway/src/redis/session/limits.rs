@@ -1,6 +1,6 @@
 //! The limits of blocks and scripts. They are no settings, but tests lower them.
 
-use anser_model::operation::COMMANDS_MAX;
+use anser_model::types::operation::COMMANDS_MAX;
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]

@@ -22,7 +22,7 @@ use crate::metrics::CloseReason;
 use crate::redis::session::RedisService;
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest, Position};
+use anser_proto::pubsub::{ChannelMessage, ChannelReply, ChannelRequest, Position};
 use anser_resp::{Protocol, Publication, TopicKind};
 use bytes::Bytes;
 use std::rc::Rc;

@@ -22,7 +22,7 @@ use crate::redis::session::{Session, Watched};
 use crate::store::StoreError;
 use anser_evaluator::{KeyStep, Refusal};
 use anser_model::Key;
-use anser_proto::transaction::KEYS_MAX;
+use anser_proto::consensus::limits::KEYS_MAX;
 use anser_resp::{Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction};
 use std::time::Duration;
 use tokio::time::Instant;

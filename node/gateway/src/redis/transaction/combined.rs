@@ -19,7 +19,7 @@ use crate::store::{KeyClaim, StoreError, WriteTarget};
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
 use anser_evaluator::{KeyStep, PatternMatches, Workspace};
 use anser_model::Key;
-use anser_proto::transaction::{TransactionLimit, check_keys};
+use anser_proto::consensus::limits::{TransactionLimit, check_keys};
 use anser_resp::Pattern;
 use std::collections::BTreeSet;
 use std::sync::Arc;

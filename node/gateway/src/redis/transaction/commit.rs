@@ -16,7 +16,7 @@ use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
 use anser_evaluator::KeyStep;
 use anser_model::Key;
-use anser_model::operation::Command;
+use anser_model::types::operation::Command;
 use anser_resp::{Compound, Frame, ScriptAction};
 use tokio::time::Instant;
 

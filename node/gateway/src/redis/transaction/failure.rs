@@ -3,8 +3,8 @@
 use crate::cause::Cause;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
-use anser_model::operation::Rejection;
-use anser_proto::transaction::TransactionLimit;
+use anser_model::types::operation::Rejection;
+use anser_proto::consensus::limits::TransactionLimit;
 use anser_resp::{ErrorClass, ErrorReply};
 use anser_script::Stop;
 

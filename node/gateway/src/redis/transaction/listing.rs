@@ -10,7 +10,7 @@ use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{Scope, StoreError, Walk, Walked};
 use crate::time_slice::TimeSlice;
 use anser_evaluator::PatternMatches;
-use anser_proto::scan::KeyContent;
+use anser_proto::queries::scan::KeyContent;
 use anser_resp::Pattern;
 use bytes::Bytes;
 use std::sync::Arc;

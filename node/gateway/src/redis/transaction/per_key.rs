@@ -17,7 +17,7 @@ use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
 use anser_evaluator::{KeyStep, Refusal};
 use anser_model::Key;
-use anser_model::operation::{Command, Reply};
+use anser_model::types::operation::{Command, Reply};
 use anser_resp::{Combine, Frame, Pop, StreamRead};
 use foldhash::{HashMap, HashSet};
 use futures_util::StreamExt;

@@ -11,7 +11,7 @@ use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
 use anser_evaluator::{Halt, KeyStep, Workspace};
-use anser_model::operation::{Command, Reply, Revision};
+use anser_model::types::operation::{Command, Reply, Revision};
 use anser_model::{Hlc, Key};
 use anser_resp::Frame;
 use anser_script::Stop;

@@ -5,7 +5,7 @@
 use super::failure::Failure;
 use super::plan::{ItemAnswer, Plan, Verdict};
 use anser_model::Key;
-use anser_model::operation::{Command, KeyCommand, Reply, Revision, StringCommand};
+use anser_model::types::operation::{Command, KeyCommand, Reply, Revision, StringCommand};
 
 /// Runs commands that fit one request. `required` is the revision, or absence, that the key must have.
 pub(super) async fn send(

@@ -10,7 +10,7 @@ use crate::store::StoreError;
 use anser_evaluator::{LoadedKeys, Workspace, WorkspaceChanges};
 use anser_model::Key;
 use anser_model::backoff;
-use anser_model::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, PieceCommand, Reply, Revision};
+use anser_model::types::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, PieceCommand, Reply, Revision};
 use std::pin::pin;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};

@@ -62,7 +62,7 @@ impl Setup {
             multi: Config::default().multi,
             replica_ms: fake::WALL_MS,
             value_bytes_max: Config::default().value_bytes_max,
-            unpaged_bytes: anser_model::pages::PageSizes::default().unpaged_bytes,
+            unpaged_bytes: anser_model::types::pages::PageSizes::default().unpaged_bytes,
             has_flushes: false,
             limits: SessionLimits { shared_run_max: PATIENCE, ..SessionLimits::default() },
             scripts: anser_script::ScriptLimits {

@@ -9,7 +9,7 @@
 //! and a later delete would erase what a worker has written meanwhile.
 
 use super::plan::Item;
-use anser_model::operation::Command;
+use anser_model::types::operation::Command;
 
 /// Whether the keys of a block wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq)]

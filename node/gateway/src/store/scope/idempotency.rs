@@ -4,7 +4,7 @@
 //! share an ID only if their caller, keyspace, key, precondition, value and idempotency key are equal.
 
 use super::{Scope, Write};
-use anser_model::operation::Condition;
+use anser_model::types::operation::Condition;
 use anser_model::{RequestId, VersionBody};
 use anser_proto::client::ContextArg;
 use ring::digest::{Context, SHA256};
@@ -62,8 +62,8 @@ pub(super) fn request_id(scope: &Scope, write: &Write, precondition: Preconditio
 mod tests {
     use super::*;
     use crate::store::fake;
-    use anser_model::operation::Revision;
     use anser_model::ring::Conflicts;
+    use anser_model::types::operation::Revision;
     use anser_model::{Key, KeyspaceId};
     use anser_proto::client::{Failure, Outcome};
     use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use crate::refusals::Refusals;
 use crate::store::fake::{self, FakeNode, WALL_MS, done};
 use crate::store::large_reads::KeyReads;
 use crate::store::{Keyspace, PAGES_MAX, Scope, SharedStore, Store, StoreError, Walk};
-use anser_model::operation::{Command, SetCommand};
+use anser_model::types::operation::{Command, SetCommand};
 use anser_model::{Hlc, Key, KeyspaceId, NodeId};
 use anser_proto::gateway::{GatewayReply, GatewayRequest, gateway_of};
 use anser_proto::{Body, Envelope};

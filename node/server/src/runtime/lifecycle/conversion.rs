@@ -12,8 +12,8 @@ use crate::http;
 use crate::runtime::actors::clock::NodeClock;
 use anser_membership::RollCall;
 use anser_model::{NodeId, RingVersion};
-use anser_proto::gossip::Gossip;
 use anser_proto::hello::Hello;
+use anser_proto::quorum::gossip::Gossip;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use anser_quic::{
     ClusterCell, Credentials, HostPort, Identity, InboundOrigin, InboundSink, Limits, LogLimiter,

@@ -6,7 +6,7 @@
 use crate::runtime::facts::Facts;
 use crate::runtime::switchboard::Switchboard;
 use anser_model::NodeId;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_quic::LogLimiter;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

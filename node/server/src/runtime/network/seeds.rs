@@ -5,7 +5,7 @@
 use super::advertised::{Advertised, DNS_LAG_MAX};
 use crate::runtime::switchboard::Switchboard;
 use anser_machine::Peers;
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use anser_quic::{HostPort, LogLimiter, NetworkHandle};
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use anser_model::NodeId;
 use anser_model::ring::{
     Blocker, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas, RosterEntry,
 };
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 use health::Health;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

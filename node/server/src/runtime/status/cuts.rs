@@ -2,7 +2,7 @@
 
 use super::risks::{Risk, Severity};
 use anser_model::NodeId;
-use anser_proto::cut::CutReport;
+use anser_proto::quorum::cut::CutReport;
 use serde::Serialize;
 use std::collections::BTreeSet;
 

@@ -6,7 +6,7 @@
 use crate::runtime::facts::Facts;
 use anser_model::NodeId;
 use anser_model::ring::{MemberHealth, MemberState, Record};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 
 /// Ends a refusal, since a launch hook would wait for ever on a node that a keyspace cannot spare.
 pub(super) const LAUNCH_HOOK_ADVICE: &str = "in a launch hook, use `anser health --settled` instead";

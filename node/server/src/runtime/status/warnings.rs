@@ -8,7 +8,7 @@ use crate::runtime::facts::Facts;
 use anser_machine::{DirectoryTrust, SpaceLevel};
 use anser_model::NodeId;
 use anser_model::ring::{MemberState, RosterEntry};
-use anser_proto::gossip::PeerState;
+use anser_proto::quorum::gossip::PeerState;
 
 /// A warning names at most this many members.
 const NAMES_MAX: usize = 5;
@@ -86,7 +86,7 @@ fn names(facts: &Facts, nodes: &[NodeId]) -> String {
 mod tests {
     use super::*;
     use anser_machine::DiskSpace;
-    use anser_proto::sync::MemberCondition;
+    use anser_proto::quorum::sync::MemberCondition;
     use std::sync::Arc;
 
     const ME: NodeId = NodeId([1; 16]);

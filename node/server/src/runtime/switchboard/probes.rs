@@ -8,7 +8,7 @@
 use super::peers::NetworkFacts;
 use crate::runtime::actors::clock::NodeClock;
 use anser_model::{NodeId, RingVersion};
-use anser_proto::gossip::{Gossip, PeerState};
+use anser_proto::quorum::gossip::{Gossip, PeerState};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

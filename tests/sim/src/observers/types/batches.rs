@@ -14,12 +14,12 @@ use crate::observers::View;
 use crate::oracle::{Change, ChangeFate, Execution, Mark, Replay, Step, WatermarkBounds, is_refused};
 use crate::recorder::{Invariant, Situation};
 use anser_machine::Now;
-use anser_model::operation::{Command, Reply};
 use anser_model::state::Write;
+use anser_model::types::operation::{Command, Reply};
 use anser_model::{Hlc, KeyState, RingVersion, VersionBody};
 use anser_proto::client::ClientRequest;
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::update::{ApplyCommands, Batch, ForwardUpdate};
+use anser_proto::types::update::{ApplyCommands, Batch, ForwardUpdate};
 use anser_proto::{Body, Envelope, OpId, Tick};
 use std::rc::Rc;
 

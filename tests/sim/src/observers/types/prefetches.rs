@@ -6,7 +6,7 @@
 use super::TypedKeys;
 use crate::observers::View;
 use crate::recorder::Situation;
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::{Address, Envelope, OpId};
 use std::collections::HashMap;
 

@@ -9,7 +9,7 @@ use crate::observers::View;
 use crate::oracle::{Expected, Oracle};
 use crate::recorder::{Invariant, Recorder, Situation};
 use anser_model::KeyState;
-use anser_model::operation::Value;
+use anser_model::types::operation::Value;
 use bytes::Bytes;
 
 /// By this time from now, every expiry time that clients set has been reached.

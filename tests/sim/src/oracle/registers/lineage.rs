@@ -2,8 +2,8 @@
 //! must lie on one path.
 
 use anser_model::RequestId;
-use anser_model::operation::{Reply, Revision, TransactionCommand};
 use anser_model::state::register::{Ballot, Proposal, ProposalId};
+use anser_model::types::operation::{Reply, Revision, TransactionCommand};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A reply that a proposal must still keep.

@@ -3,7 +3,7 @@
 //! Deliberately absent: size limits, approximate trims, the options of claims, the times of consumers and the
 //! lag of groups. The tests of `wire/model` and the comparison with Redis cover those.
 
-use anser_model::operation::{
+use anser_model::types::operation::{
     Claimant, Command, End, GroupCommand, GroupInfo, GroupPosition, KeyCommand, NewStreamId, PendingEntry,
     Rejection, Reply, StreamCommand, StreamEntry, StreamId, StreamRejection, StreamReply, TrimThreshold,
 };

@@ -5,8 +5,8 @@
 
 use super::{Likelihood, Step, WatermarkBounds};
 use anser_machine::Lsn;
-use anser_model::operation::Kind;
 use anser_model::state::Stamp;
+use anser_model::types::operation::Kind;
 use anser_model::{Dot, Hlc, KeyState};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};

@@ -9,7 +9,7 @@ use super::replay::number_in;
 use super::sketches::{is_sketch, is_union};
 use super::{Likelihood, WatermarkBounds};
 use anser_model::Hlc;
-use anser_model::operation::{Kind, Value};
+use anser_model::types::operation::{Kind, Value};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
 //! Runs requests on a plain value, and translates their edits into the oracle's terms.
 
-use anser_model::operation::{
+use anser_model::state::ExecutingReplica;
+use anser_model::types::operation::{
     Collection, Command, Edit, Entry, Environment, KeyCommand, Kind, Reply, Revision, Score, Value,
     apply_mergeable, run_request,
 };
-use anser_model::state::ExecutingReplica;
 use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
 use bytes::Bytes;
 

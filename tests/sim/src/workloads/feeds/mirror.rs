@@ -8,9 +8,9 @@ use crate::recorder::{Invariant, Situation};
 use crate::workloads::env::Env;
 use crate::workloads::history;
 use anser_proto::client::ShownVersion;
-use anser_proto::feed_driver::{RawBatch, RawChange};
-use anser_proto::feed_read::FeedPosition;
-use anser_proto::scan::KeyContent;
+use anser_proto::drivers::feed::{RawBatch, RawChange};
+use anser_proto::feed::read::FeedPosition;
+use anser_proto::queries::scan::KeyContent;
 
 /// Applies the first `events` events of a batch, whose round began at `started_at`.
 pub(super) fn apply(

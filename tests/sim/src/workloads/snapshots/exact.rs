@@ -7,9 +7,8 @@ use crate::oracle::snapshots::{RevisedValue, RoundMirror};
 use crate::recorder::{Invariant, Situation};
 use crate::rng::SimRng;
 use crate::workloads::env::Env;
-use anser_proto::snapshot::{
-    ExactPage, ExactResolver, ExactSelection, ReadChanges, ResolvedChange, SnapshotRequest,
-};
+use anser_proto::drivers::snapshot::{ExactResolver, ResolvedChange};
+use anser_proto::queries::snapshot::{ExactPage, ExactSelection, ReadChanges, SnapshotRequest};
 
 /// Probability, per million, that the snapshot and the exact point are read from the same majorities.
 const FIXED_QUORUMS: u64 = 500_000;

@@ -5,7 +5,7 @@ use crate::kernel::MS;
 use crate::linearizability::{CheckedCommand, CheckedOutcome, CheckedReply, Event};
 use crate::oracle::translation::{command_of, reply_of};
 use crate::workloads::env::Env;
-use anser_model::operation::{Command, Condition, Expiry, Reply};
+use anser_model::types::operation::{Command, Condition, Expiry, Reply};
 use std::slice;
 
 /// Most keys of a transaction.

@@ -16,7 +16,7 @@ use crate::linearizable::execute::execute_one;
 use crate::linearizable::{Command, Reply, Revision};
 use crate::options::millis;
 use anser_model::Key;
-use anser_model::operation::Expiry;
+use anser_model::types::operation::Expiry;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -6,9 +6,9 @@
 use crate::error::{Error, Result, unexpected};
 use crate::handle::HandleCore;
 use anser_model::Key;
-use anser_model::operation::{Command, Condition, Expiry, Reply, Value};
-use anser_proto::retry::OpError;
-use anser_proto::transaction::{RunEnding, TransactionDriver};
+use anser_model::types::operation::{Command, Condition, Expiry, Reply, Value};
+use anser_proto::drivers::retry::OpError;
+use anser_proto::drivers::transaction::{RunEnding, TransactionDriver};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct TransactionState {

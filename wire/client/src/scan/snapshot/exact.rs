@@ -11,16 +11,18 @@ use crate::scan::content::{ScanEntry, StoredKey};
 use crate::scan::cursor::Cursor;
 use crate::scan::reader::ScanReader;
 use crate::scan::source::{Fetched, PageSource, ScannedKeyspace, check_end};
-use anser_model::operation::Summary;
+use anser_model::types::operation::Summary;
 use anser_model::{Key, PartitionId};
 use anser_proto::checkpoint::Checkpoint;
-use anser_proto::feed_driver::{FeedCursor, FeedPart};
-use anser_proto::feed_read::{FeedPosition, ShardId};
-use anser_proto::prefetch::Fetch;
-use anser_proto::range::{Boundary, InvalidPage};
-use anser_proto::snapshot::{
-    ContentReader, ExactKey, ExactPage, ExactResolver, ExactSelection, ReadChanges, ResolvedChange,
-    SnapshotReply, SnapshotRequest,
+use anser_proto::checkpoint::ShardId;
+use anser_proto::drivers::feed::{FeedCursor, FeedPart};
+use anser_proto::drivers::prefetch::Fetch;
+use anser_proto::drivers::range::InvalidPage;
+use anser_proto::drivers::snapshot::{ContentReader, ExactResolver, ResolvedChange};
+use anser_proto::feed::read::FeedPosition;
+use anser_proto::queries::range::Boundary;
+use anser_proto::queries::snapshot::{
+    ExactKey, ExactPage, ExactSelection, ReadChanges, SnapshotReply, SnapshotRequest,
 };
 use std::future::poll_fn;
 use std::sync::Arc;

@@ -5,8 +5,8 @@ use crate::error::Result;
 use crate::handle::KeyspaceHandle;
 use crate::types::{Pieces, StoredCollection};
 use anser_model::Key;
-use anser_model::operation::{Bookmark, StreamCopy};
-use anser_proto::snapshot::ContentReader;
+use anser_model::types::operation::{Bookmark, StreamCopy};
+use anser_proto::drivers::snapshot::ContentReader;
 use std::sync::Arc;
 
 /// The pieces of one collection in a snapshot.

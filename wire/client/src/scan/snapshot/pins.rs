@@ -4,10 +4,10 @@ use crate::error::{Error, ErrorKind, Result, unexpected};
 use crate::scan::source::{Fetched, PageSource, ScannedKeyspace, check_end};
 use anser_model::{Key, PartitionId};
 use anser_proto::client::{ClientRequest, Outcome};
-use anser_proto::prefetch::Fetch;
-use anser_proto::snapshot::{
-    ContentReader, Cut, PinQuorum, PinnedKey, ReadKeys, ReadPages, ReadStep, SnapshotReply, SnapshotRequest,
-    Unresolvable,
+use anser_proto::drivers::prefetch::Fetch;
+use anser_proto::drivers::snapshot::{ContentReader, ReadStep, Unresolvable};
+use anser_proto::queries::snapshot::{
+    Cut, PinQuorum, PinnedKey, ReadKeys, ReadPages, SnapshotReply, SnapshotRequest,
 };
 use std::sync::Arc;
 

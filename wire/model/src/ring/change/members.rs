@@ -120,7 +120,7 @@ impl Record {
     }
 
     /// Removes these nodes permanently.
-    pub(super) fn remove_permanently(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
+    pub(crate) fn remove_permanently(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         for node in nodes {
             self.roster.retain(|entry| entry.member.node != node);
             self.voters.retain(|voter| voter.node != node);
@@ -147,7 +147,7 @@ impl Record {
     }
 
     /// The next record, without these members, which hold no replicas. `None` if there are none.
-    pub(super) fn without_members(&self, gone: Vec<NodeId>) -> Option<Record> {
+    pub(crate) fn without_members(&self, gone: Vec<NodeId>) -> Option<Record> {
         if gone.is_empty() {
             return None;
         }
@@ -160,7 +160,7 @@ impl Record {
 }
 
 /// The number of serving members in each data centre that has any.
-pub(super) fn serving(roster: &[RosterEntry]) -> BTreeMap<DcName, usize> {
+pub(crate) fn serving(roster: &[RosterEntry]) -> BTreeMap<DcName, usize> {
     let mut serving = BTreeMap::new();
     for entry in roster.iter().filter(|entry| entry.state == MemberState::Serving) {
         *serving.entry(entry.dc.clone()).or_default() += 1;

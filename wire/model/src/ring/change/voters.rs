@@ -118,7 +118,7 @@ pub(in crate::ring) fn initial_voters(roster: &[RosterEntry]) -> Vec<Member> {
 }
 
 /// Elects voters on the assumption that every member can vote, preferring the voters in `before`.
-pub(super) fn elect(before: &[Member], roster: &[RosterEntry]) -> Vec<Member> {
+pub(crate) fn elect(before: &[Member], roster: &[RosterEntry]) -> Vec<Member> {
     elect_among(before, roster, |_| VoteStatus::Eligible)
 }
 

@@ -8,7 +8,7 @@ use super::codec::CellWriter;
 use super::view::ElementSum;
 use super::{Cell, CellDot, Cells, Content, Deadline, Share, Total};
 use crate::hlc::Hlc;
-use crate::operation::Kind;
+use crate::types::operation::Kind;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;

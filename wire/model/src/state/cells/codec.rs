@@ -22,8 +22,8 @@
 use super::{Cell, CellDot, Cells, Content, Deadline, KINDS, Seen, Share, Summary, Total};
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
-use crate::operation::{Kind, Score};
-use crate::sketch::Sketch;
+use crate::types::operation::{Kind, Score};
+use crate::types::sketch::Sketch;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;

@@ -2,8 +2,8 @@
 
 use super::{Cell, Content, Deadline};
 use crate::hlc::Hlc;
-use crate::operation::Kind;
 use crate::state::KeyState;
+use crate::types::operation::Kind;
 
 /// One cell of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 //! Unlike floating-point sums, these do not depend on the order of the increments. The range is narrower than
 //! 128 bits allow, so that 90 writers can add the largest number concurrently without overflow.
 
-use crate::operation::{Kind, Score, decimal};
+use crate::types::operation::{Kind, Score, decimal};
 use bytes::Bytes;
 
 /// The largest magnitude of a number in text: 2^64.

@@ -11,12 +11,12 @@ mod strings;
 mod stubs;
 mod tombstone_gc;
 
-use crate::operation::{
+use crate::state::{ExecutingReplica, Supersedes, Updated, VersionBody, Write};
+use crate::token::BadToken;
+use crate::types::operation::{
     Command, Comparison, End, Expiry, KeyCommand, ListCommand, MapCommand, Presence, Reply, Score,
     SetCommand, SortedSetCommand, StringCommand,
 };
-use crate::state::{ExecutingReplica, Supersedes, Updated, VersionBody, Write};
-use crate::token::BadToken;
 use crate::{DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, NodeId, RequestId, Token};
 use bytes::Bytes;
 

@@ -7,11 +7,11 @@ use super::changes::{CellChanges, CellEnvironment};
 use super::{CellDot, Cells, Deadline, Total, number};
 use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, InstanceId, RequestId};
-use crate::operation::{
+use crate::state::{KeyState, Stamp, Version, VersionBody};
+use crate::types::operation::{
     Command, Edit, Entry, Environment, Expiry, Kind, Reply, Revision, Value, apply_mergeable,
     is_all_or_nothing, is_refused, run_request,
 };
-use crate::state::{KeyState, Stamp, Version, VersionBody};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

@@ -8,11 +8,11 @@
 use super::{Cell, CellDot, Cells, Content, Share, number};
 use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, InstanceId, NodeId};
-use crate::operation::{
+use crate::state::{KeyState, Version};
+use crate::types::operation::{
     Collection, Command, Entry, Environment, Kind, Reply, Revision, Value, apply, run_request,
 };
-use crate::sketch::Sketch;
-use crate::state::{KeyState, Version};
+use crate::types::sketch::Sketch;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::iter;

@@ -8,7 +8,7 @@
 //! ```
 
 use crate::encoding::{ByteReader, put_length, put_varint};
-use crate::pages::{BaseLayers, FlushId, FrozenEdits, Layer, PageRef, Pages, Sweep};
+use crate::types::pages::{BaseLayers, FlushId, FrozenEdits, Layer, PageRef, Pages, Sweep};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -21,7 +21,7 @@ use super::recent::RecentRequests;
 use super::{Ballot, Proposal, ProposalId, Register};
 use crate::encoding::{ByteReader, put_varint};
 use crate::hlc::Hlc;
-use crate::operation::{Entry, Revision, put_value, read_value};
+use crate::types::operation::{Entry, Revision, put_value, read_value};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;

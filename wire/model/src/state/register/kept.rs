@@ -23,7 +23,7 @@ use super::recent::{RecentRequests, Record};
 use super::{Keeping, ReplyConfirmation, Request};
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
-use crate::operation::Reply;
+use crate::types::operation::Reply;
 use alloc::vec::Vec;
 use bytes::Bytes;
 

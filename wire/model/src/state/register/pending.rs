@@ -11,7 +11,7 @@
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::key::Key;
-use crate::operation::{Age, Claim, Entry, Revision, TransactionId, put_value, read_value};
+use crate::types::operation::{Age, Claim, Entry, Revision, TransactionId, put_value, read_value};
 use alloc::vec::Vec;
 use bytes::Bytes;
 

@@ -15,11 +15,11 @@ mod transaction;
 use super::kept::KeptResult;
 use super::{Backing, Ballot, Proposal, ProposalId, Register, Request};
 use crate::hlc::Hlc;
-use crate::operation::{
+use crate::types::operation::{
     Command, Entry, Environment, Kind, Reply, Revision, execute_over, is_all_or_nothing, is_refused,
     run_request,
 };
-use crate::pages::{PageRef, PageSizes, Pages};
+use crate::types::pages::{PageRef, PageSizes, Pages};
 use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;

@@ -10,7 +10,7 @@
 use super::Request;
 use crate::encoding::{ByteReader, put_length_prefixed};
 use crate::hlc::Hlc;
-use crate::operation::Reply;
+use crate::types::operation::Reply;
 use alloc::vec::Vec;
 
 /// How long a write's result is kept after the client's first attempt, in milliseconds.

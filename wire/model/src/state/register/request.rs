@@ -5,7 +5,7 @@
 
 use crate::hlc::Hlc;
 use crate::id::RequestId;
-use crate::operation::{Command, TransactionCommand, is_all_or_nothing};
+use crate::types::operation::{Command, TransactionCommand, is_all_or_nothing};
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -25,7 +25,7 @@ pub struct Request {
     /// Whether an earlier attempt may have been proposed. An attempt without this mark must be proposed at
     /// most once.
     pub retry: bool,
-    /// The commands; at most [`COMMANDS_MAX`](crate::operation::COMMANDS_MAX).
+    /// The commands; at most [`COMMANDS_MAX`](crate::types::operation::COMMANDS_MAX).
     pub commands: Vec<Command>,
     /// Only for a write in a linearizable keyspace, from protocol 7. Boxed, since most requests have none.
     pub extension: Option<Box<RequestExtension>>,

@@ -7,7 +7,9 @@ mod transactions;
 use super::*;
 use crate::RequestId;
 use crate::merkle::Fingerprint;
-use crate::operation::{Command, Condition, Expiry, KeyCommand, ListCommand, Reply, Score, StringCommand};
+use crate::types::operation::{
+    Command, Condition, Expiry, KeyCommand, ListCommand, Reply, Score, StringCommand,
+};
 use bytes::Bytes;
 
 const NOW_MS: u64 = 1_000_000;
@@ -107,7 +109,7 @@ fn collections() -> [Register; 4] {
 fn retried_pop_returns_its_item_and_pops_no_other() {
     let [.., mut list] = collections();
     let proposer = proposer(1, NOW_MS);
-    let pop = Command::List(ListCommand::Pop { from: crate::operation::End::Back, count: 1 });
+    let pop = Command::List(ListCommand::Pop { from: crate::types::operation::End::Back, count: 1 });
     for attempt in [request(2, pop.clone()), retry(2, pop)] {
         assert_eq!(
             run(&mut list, &proposer, attempt),

@@ -4,10 +4,10 @@
 //! fails: without the key a backup would be silently incomplete, and with its JSON it would restore a string.
 
 use anser_model::Key;
-use anser_model::operation::{Image, Kind, Rejection, Reply};
+use anser_model::types::operation::{Image, Kind, Rejection, Reply};
 use anser_proto::client::{Failure, Outcome};
-use anser_proto::scan::{KeyContent, ScannedKey};
-use anser_proto::snapshot::{PinnedKey, SnapshotReply};
+use anser_proto::queries::scan::{KeyContent, ScannedKey};
+use anser_proto::queries::snapshot::{PinnedKey, SnapshotReply};
 
 const ADVICE: &str = "holds a stream, which this client cannot read; upgrade it to release 0.6.0 or later";
 

@@ -11,7 +11,7 @@ use crate::server::stats::{Direction, Traffic};
 use crate::stream::content::FrameBytes;
 use crate::stream::writer::Handler;
 use anser_proto::frame::{self, FrameError};
-use anser_proto::relay::BACKLOG_MS_MAX;
+use anser_proto::quorum::relay::BACKLOG_MS_MAX;
 use anser_proto::{Envelope, Refusal, Tick};
 use quinn::Connection;
 use std::sync::Arc;

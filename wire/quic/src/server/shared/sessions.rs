@@ -11,7 +11,7 @@ use crate::stream::outbox::SessionOutbox;
 use crate::stream::queue::SendQueue;
 use crate::tls::verify::version_of;
 use anser_model::{NodeId, RingVersion};
-use anser_proto::overload::CLIENT_ACK_DELAY_MS_MAX;
+use anser_proto::drivers::overload::CLIENT_ACK_DELAY_MS_MAX;
 use anser_proto::{Address, Body, Envelope, Refusal, Role, Tick, Version};
 use foldhash::HashMap;
 use quinn::Connection;

@@ -7,7 +7,7 @@ use super::rounds::RoundMessage;
 use super::{QueueWriter, is_late, oldest_first};
 use crate::stream::queue::MessageHeader;
 use anser_proto::frame::{self, FrameError};
-use anser_proto::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
+use anser_proto::quorum::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::{Body, Envelope, Refusal, Role, Tick};
 use bytes::Bytes;
 use quinn::{Connection, ConnectionError, SendStream, VarInt};

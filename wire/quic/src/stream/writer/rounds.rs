@@ -5,7 +5,7 @@
 //! quorum would form a backlog, which delays every later round. Consensus tolerates the loss of any message.
 
 use anser_model::{Key, KeyspaceId};
-use anser_proto::register::RegisterAction;
+use anser_proto::consensus::register::RegisterAction;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId};
 

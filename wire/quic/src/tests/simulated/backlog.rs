@@ -4,7 +4,7 @@ use super::network::Faults;
 use super::{Process, Simulation, advance, credentials, ms, simulate};
 use crate::tests::harness::{Settings, now};
 use crate::{Direction, Kind, Limits, Traffic};
-use anser_proto::relay::{BACKLOG_MS_MAX, Relay};
+use anser_proto::quorum::relay::{BACKLOG_MS_MAX, Relay};
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Role};
 use std::iter::repeat_with;

@@ -7,10 +7,10 @@ use crate::tests::harness::{now, put, value_of};
 use crate::{CallError, ClientConnection, ClientEndpoint};
 use anser_model::state::register::Ballot;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
+use anser_proto::consensus::register::{RegisterAction, RegisterReply, RegisterRequest};
 use anser_proto::frame::FRAME_BYTES_MAX;
-use anser_proto::register::{RegisterAction, RegisterReply, RegisterRequest};
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::{KeyLocation, PageEntry, PageKey, ReplicaReply, ReplicaRequest};
-use anser_proto::sync::SyncReply;
 use anser_proto::{Body, Envelope, Role};
 use std::time::Duration;
 

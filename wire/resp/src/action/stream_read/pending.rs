@@ -8,7 +8,7 @@ use super::{StreamRead, entries_of, on_group};
 use crate::errors;
 use crate::frame::Frame;
 use anser_model::Key;
-use anser_model::operation::{Command, GroupCommand, Reply, StreamReply};
+use anser_model::types::operation::{Command, GroupCommand, Reply, StreamReply};
 
 /// No further page is read once the replies of a request need this much memory.
 const REPLIES_BYTES_MAX: usize = 32 << 20;

@@ -1,7 +1,7 @@
 //! A pin ends after its lease, on low disk space, on corruption and with its shard.
 
 use super::*;
-use anser_proto::pin::PIN_LEASE_US;
+use anser_proto::queries::pin::PIN_LEASE_US;
 
 #[test]
 fn pin_ends_a_minute_after_its_last_renewal() {

@@ -1,7 +1,7 @@
 //! A pin returns the states of its hold, whatever happens to the shard afterwards.
 
 use super::*;
-use anser_model::pages::STEP_PAGES_MAX;
+use anser_model::types::pages::STEP_PAGES_MAX;
 
 fn read_pages(token: PinToken, keys: &[Key]) -> PinAction {
     PinAction::ReadPages { token, keyspace: KEYSPACE, keys: keys.to_vec() }

@@ -6,7 +6,7 @@ use super::Audience;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_proto::channel::{ChannelMessage, ChannelReply, ChannelRequest};
+use anser_proto::pubsub::{ChannelMessage, ChannelReply, ChannelRequest};
 use anser_resp::{Frame, Publication};
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -3,10 +3,10 @@
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, is_error, request};
 use crate::store::{Scope, Write};
-use anser_model::operation::Condition;
+use anser_model::types::operation::Condition;
 use anser_model::{Key, VersionBody};
 use anser_proto::client::Failure;
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,7 +1,7 @@
 //! Which blocks are transactions with `multi = "auto"`, and which run per key.
 
 use super::{Client, Request, Setup, is_error, request};
-use anser_model::operation::{COMMANDS_MAX, TransactionCommand};
+use anser_model::types::operation::{COMMANDS_MAX, TransactionCommand};
 use anser_proto::client::ClientRequest;
 use anser_resp::Frame;
 

@@ -2,9 +2,9 @@
 
 use super::streams::delivered;
 use super::threads::{Fault, block, popped, run, run_with_faults};
-use anser_model::operation::Command;
+use anser_model::types::operation::Command;
 use anser_proto::client::Failure;
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::cell::Cell;
 use std::rc::Rc;

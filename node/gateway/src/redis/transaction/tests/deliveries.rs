@@ -4,7 +4,7 @@ use super::streams::delivered;
 use super::threads::{Fault, run_with_faults};
 use super::{Client, Setup, eval, is_error, request};
 use anser_proto::client::Failure;
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::cell::Cell;
 use std::rc::Rc;

@@ -2,7 +2,7 @@
 
 use super::{Client, Setup, eval, is_error, request};
 use crate::redis::outcome::frame_bytes;
-use anser_model::operation::{Reply, Score};
+use anser_model::types::operation::{Reply, Score};
 use anser_proto::client::ClientRequest;
 use anser_resp::{Action, Frame};
 use bytes::Bytes;
@@ -202,7 +202,7 @@ fn replicas_count_at_least_the_memory_of_a_rendered_reply() {
         Reply::Pairs(names().zip(names()).collect()),
         Reply::Scored(names().map(|name| (name, Score::ONE)).collect()),
         Reply::Rank(1, Score::ONE),
-        Reply::Rejected(anser_model::operation::Rejection::WrongType),
+        Reply::Rejected(anser_model::types::operation::Rejection::WrongType),
     ];
     let Ok(Action::Key { render, .. }) = anser_resp::parse(&request("GET k"), 0) else { panic!() };
     for reply in replies {

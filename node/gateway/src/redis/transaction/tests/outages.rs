@@ -10,7 +10,7 @@ use crate::redis::connection::RedisConnection;
 use crate::redis::session::{RedisService, Session};
 use crate::store::fake::{self, reply};
 use anser_model::KeyspaceId;
-use anser_model::operation::TransactionCommand;
+use anser_model::types::operation::TransactionCommand;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_resp::Frame;
 use std::cell::{Cell, RefCell};

@@ -5,18 +5,18 @@
 
 use super::Setup;
 use crate::store::fake::reply;
-use anser_model::operation::{
+use anser_model::state::ExecutingReplica;
+use anser_model::state::register::{Paging, ProposeStep, ProposingReplica, Register, Request, Room, Verdict};
+use anser_model::types::operation::{
     COMMAND_BYTES_MAX, COMMANDS_MAX, Command, PageCommand, PieceCommand, Reply, TransactionCommand,
     count_commands,
 };
-use anser_model::pages::{Flush, FlushStep, PageSizes, Pages};
-use anser_model::state::ExecutingReplica;
-use anser_model::state::register::{Paging, ProposeStep, ProposingReplica, Register, Request, Room, Verdict};
+use anser_model::types::pages::{Flush, FlushStep, PageSizes, Pages};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RequestId, RingVersion};
 use anser_proto::Body;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::register::ExecuteReply;
-use anser_proto::scan::{KeyContent, KeySelection, ScanReply, ScannedKey};
+use anser_proto::consensus::register::ExecuteReply;
+use anser_proto::queries::scan::{KeyContent, KeySelection, ScanReply, ScannedKey};
 use std::collections::HashMap;
 
 pub(super) struct Replicas {

@@ -3,7 +3,7 @@
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
 use anser_proto::client::{ClientRequest, Failure};
-use anser_proto::register::ExecuteRequest;
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::time::Duration;
 

@@ -5,7 +5,7 @@
 use super::health::{Health, ReplicaCounts};
 use anser_model::ring::{Blocker, DcName, Record, Replicas};
 use anser_model::{KeyspaceName, NodeId, PartitionId};
-use anser_proto::sync::MemberCondition;
+use anser_proto::quorum::sync::MemberCondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

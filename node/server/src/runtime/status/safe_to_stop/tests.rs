@@ -8,8 +8,8 @@ use anser_model::ring::{
     ZoneName,
 };
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member, PartitionId};
+use anser_proto::quorum::sync::MemberCondition;
 use anser_proto::risk::{CorruptionReport, RiskReport};
-use anser_proto::sync::MemberCondition;
 use std::sync::Arc;
 
 fn node(id: u8) -> NodeId {

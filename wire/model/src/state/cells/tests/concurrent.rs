@@ -4,8 +4,8 @@
 use super::random::Random;
 use super::{command, replicas};
 use crate::merkle::Fingerprint;
-use crate::operation::{Value, decimal};
 use crate::state::{CellBody, Supersedes};
+use crate::types::operation::{Value, decimal};
 use crate::{Hlc, KeyState};
 
 /// The states that three replicas with skewed clocks pass through.

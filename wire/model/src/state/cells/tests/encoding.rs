@@ -4,8 +4,8 @@ use super::concurrent::reachable_states;
 use super::{command, heal, replicas};
 use crate::KeyState;
 use crate::merkle::Fingerprint;
-use crate::operation::{Command, SetCommand};
 use crate::state::BadState;
+use crate::types::operation::{Command, SetCommand};
 use proptest::prelude::*;
 use proptest::sample::Index;
 

@@ -2,7 +2,7 @@
 
 use super::{bytes, command};
 use crate::id::mix64;
-use crate::operation::{Collection, Command, Expiry, KeyCommand, Kind, Value};
+use crate::types::operation::{Collection, Command, Expiry, KeyCommand, Kind, Value};
 
 pub(super) struct Random(pub u64);
 

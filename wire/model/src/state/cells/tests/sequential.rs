@@ -3,8 +3,8 @@
 
 use super::random::Random;
 use super::{Replica, bytes, replicas};
-use crate::operation::{Command, Entry, Environment, Kind, Revision, Value, execute};
 use crate::state::Supersedes;
+use crate::types::operation::{Command, Entry, Environment, Kind, Revision, Value, execute};
 use crate::{Hlc, KeyState};
 
 struct Cluster {

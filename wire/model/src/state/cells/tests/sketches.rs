@@ -2,9 +2,9 @@
 
 use super::random::Random;
 use super::{Replica, command, heal, replicas, replicas_after};
-use crate::operation::{Command, Expiry, KeyCommand, Rejection, Reply, StringCommand, Value};
-use crate::sketch::Sketch;
 use crate::state::Supersedes;
+use crate::types::operation::{Command, Expiry, KeyCommand, Rejection, Reply, StringCommand, Value};
+use crate::types::sketch::Sketch;
 use crate::{Hlc, KeyState};
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
 //! The documented outcomes of concurrent commands.
 
 use super::{Replica, bytes, command, heal, items, replicas, replicas_after};
-use crate::operation::{Command, KeyCommand, Kind, Rejection, Reply};
 use crate::state::{BatchStamp, Stamp, Supersedes};
+use crate::types::operation::{Command, KeyCommand, Kind, Rejection, Reply};
 use crate::{Hlc, KeyState, RequestId};
 
 /// Runs `before` at time 10 on both replicas, `left` at 20 on one and `right` at 30 on the other, and heals.

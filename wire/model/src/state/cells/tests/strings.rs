@@ -1,9 +1,9 @@
 //! Commands on plain versions, and plain puts, gets and tokens on keys with cells.
 
 use super::{MAC_KEY, bytes, heal, items, key, replicas, replicas_after};
-use crate::operation::{Command, KeyCommand, Reply, StringCommand};
 use crate::state::{SIBLING_BYTES_MAX, Supersedes, VersionBody, Write};
 use crate::token::BadToken;
+use crate::types::operation::{Command, KeyCommand, Reply, StringCommand};
 use crate::{Hlc, KeyspaceId, RequestId, Token};
 
 #[test]

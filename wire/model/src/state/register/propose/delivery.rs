@@ -5,8 +5,8 @@
 //! Invariant (I-33): a retry gets exactly the entries of the first attempt, or no result.
 
 use super::{Batch, Request};
-use crate::operation::{Command, End, GroupCommand, Reply, StreamCommand, StreamReply};
 use crate::state::register::Proposal;
+use crate::types::operation::{Command, End, GroupCommand, Reply, StreamCommand, StreamReply};
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -6,9 +6,9 @@
 
 use super::{Batch, Request};
 use crate::hlc::Hlc;
-use crate::operation::{Command, Entry, PageCommand, Paged, Reply, Revision, Value};
-use crate::pages::{FlushId, FrozenEdits};
 use crate::state::register::{Proposal, RETIRED_MAX};
+use crate::types::operation::{Command, Entry, PageCommand, Paged, Reply, Revision, Value};
+use crate::types::pages::{FlushId, FrozenEdits};
 use alloc::boxed::Box;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -8,9 +8,9 @@
 
 use super::{Batch, Request};
 use crate::key::Key;
-use crate::operation::{Claim, Command, Image, ImageDigest, Reply, TransactionCommand, TransactionId};
-use crate::pages::Pages;
 use crate::state::register::{Backing, CommitRecord, Draft, Intent, Pending, Proposal};
+use crate::types::operation::{Claim, Command, Image, ImageDigest, Reply, TransactionCommand, TransactionId};
+use crate::types::pages::Pages;
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;

@@ -1,7 +1,7 @@
 //! Tests of retried deliveries from a stream.
 
 use super::*;
-use crate::operation::{GroupCommand, NewStreamId, StreamCommand, StreamId};
+use crate::types::operation::{GroupCommand, NewStreamId, StreamCommand, StreamId};
 
 const ENTRIES: u64 = 20;
 const ENTRY_BYTES: usize = 10 << 10;

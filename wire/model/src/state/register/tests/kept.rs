@@ -1,8 +1,8 @@
 //! Tests of kept replies, and of requests while disk space is low.
 
 use super::*;
-use crate::operation::End;
-use crate::pages::PageSizes;
+use crate::types::operation::End;
+use crate::types::pages::PageSizes;
 
 const POP: Command = Command::List(ListCommand::Pop { from: End::Front, count: 1 });
 const SILENCE_MS: u64 = 300_000;

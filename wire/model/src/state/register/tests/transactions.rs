@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::Key;
-use crate::operation::{Age, Claim, Image, ImageDigest, Rejection, TransactionCommand, TransactionId};
+use crate::types::operation::{Age, Claim, Image, ImageDigest, Rejection, TransactionCommand, TransactionId};
 
 /// A register with a clock, and a client that numbers its requests.
 #[derive(Default)]

@@ -1,0 +1,157 @@
+//! Validates the requests to linearizable keyspaces, and translates them to commands.
+//!
+//! Puts, deletes and gets run through consensus too, so that clients which know only those need no change. A
+//! context token makes the write conditional on the revision that it holds.
+
+use super::target::Target;
+use crate::quorum::route::{KeyspaceInfo, Ring};
+use crate::quorum::view::View;
+use crate::types::commands::{check_capabilities, check_limits};
+use alloc::string::ToString;
+use alloc::vec;
+use anser_model::state::register::{CONFIRMATIONS_MAX, Request};
+use anser_model::token::{BadToken, RevisionToken};
+use anser_model::types::operation::{Command, Condition, Expiry, TransactionCommand, Value};
+use anser_model::{Hlc, Key, KeyspaceId, RequestId, VersionBody};
+use anser_proto::client::{ContextArg, Failure, PutRequest};
+use anser_proto::consensus::limits::check_keys;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::objection::Objection;
+use anser_proto::replace::{self, EXPIRES_NEVER};
+use anser_proto::{Capability, Role, Tick};
+
+/// The message that a request came in, which determines its answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequestForm {
+    Execute,
+    Put,
+    Get,
+    /// A slow read at the local proposer, for tombstone GC.
+    GcRead,
+}
+
+/// A valid request with its route.
+pub(crate) struct Validated {
+    pub(super) form: RequestForm,
+    pub(super) target: Target,
+    pub(super) request: Request,
+}
+
+impl Validated {
+    /// Commands from a client, another coordinator, or an actor of this node.
+    pub fn execute(
+        view: &mut View,
+        keyspace_info: &KeyspaceInfo,
+        execute: ExecuteRequest,
+        from: Role,
+        now: Tick,
+    ) -> Result<Validated, Failure> {
+        check_transaction(&execute.request)?;
+        // A forwarding coordinator has checked them, and may have learned of the upgrade before this one.
+        if from != Role::Coordinator {
+            check_capabilities(&execute.request.commands, view.protocol)?;
+            if execute.request.extension.is_some() && !view.protocol.supports(Capability::KeptReplies) {
+                // After this objection, the sender would pop without the guarantee of a kept reply.
+                let unsupported = Objection::ExtensionUnsupported.into();
+                return Err(if view.is_negotiating(now) { Failure::NotReady } else { unsupported });
+            }
+        }
+        if execute.request.confirmations().len() > CONFIRMATIONS_MAX {
+            return Err(Objection::TooManyCommands.into());
+        }
+        let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
+        let is_gc_read = from == Role::Replica && execute.request.is_read();
+        let form = if is_gc_read { RequestForm::GcRead } else { RequestForm::Execute };
+        Validated { form, target: Target::new(ring, keyspace_info, execute.key)?, request: execute.request }
+            .within_limits(view)
+    }
+
+    pub fn put(view: &mut View, keyspace_info: &KeyspaceInfo, put: PutRequest) -> Result<Validated, Failure> {
+        let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
+        let condition = condition(ring, keyspace_info.id, &put)?;
+        let expiry = match put.expires {
+            None => Expiry::KeyspaceDefault,
+            Some(EXPIRES_NEVER) => Expiry::Never,
+            Some(at_ms) => Expiry::AtMs(at_ms),
+        };
+        let command = match put.body {
+            VersionBody::Value(bytes) => Command::Put { value: Value::Bytes(bytes), expiry, condition },
+            VersionBody::Tombstone => Command::Delete { condition },
+        };
+        let request = Request {
+            rid: put.rid,
+            issued: put.issued,
+            retry: put.retry,
+            commands: vec![command],
+            extension: None,
+        };
+        Validated { form: RequestForm::Put, target: Target::new(ring, keyspace_info, put.key)?, request }
+            .within_limits(view)
+    }
+
+    pub fn get(view: &mut View, keyspace_info: &KeyspaceInfo, key: Key) -> Result<Validated, Failure> {
+        let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
+        Ok(Validated {
+            form: RequestForm::Get,
+            target: Target::new(ring, keyspace_info, key)?,
+            request: read(),
+        })
+    }
+
+    fn within_limits(self, view: &mut View) -> Result<Validated, Failure> {
+        check_limits(&self.request.commands, view.config.value_bytes_max)?;
+        // The proposer would refuse it only after a round, when the client may have sent a retry and can no
+        // longer reissue the write. A retry is passed on, since its result may be recorded.
+        if !self.request.retry && !self.request.is_read() {
+            view.check_not_ahead(self.request.issued)?;
+        }
+        view.learn_stamp(self.request.issued);
+        Ok(self)
+    }
+}
+
+/// Refuses a step of a transaction that no driver sends.
+fn check_transaction(request: &Request) -> Result<(), Failure> {
+    let rest = request.commands.get(1..).unwrap_or_default();
+    let is_valid_step = match request.transaction() {
+        Some(TransactionCommand::Release { .. } | TransactionCommand::Forget { .. }) => rest.is_empty(),
+        Some(step @ TransactionCommand::Commit { secondaries, .. }) => {
+            check_keys(secondaries.len() + 1, step.payload_bytes()).is_ok()
+        }
+        _ => true,
+    };
+    let is_valid = is_valid_step && !rest.iter().any(|command| matches!(command, Command::Transaction(_)));
+    if is_valid { Ok(()) } else { Err(Objection::InvalidStep.into()) }
+}
+
+/// A read is never recorded, so it needs no ID or timestamp.
+pub(crate) fn read() -> Request {
+    Request {
+        rid: RequestId { writer: 0, seq: 0 },
+        issued: Hlc::default(),
+        retry: false,
+        commands: vec![Command::Get],
+        extension: None,
+    }
+}
+
+/// The condition that a put's context stands for.
+fn condition(ring: &Ring, keyspace: KeyspaceId, put: &PutRequest) -> Result<Condition, Failure> {
+    let open = |text| RevisionToken::open(text, &ring.record().mac_keys, keyspace, &put.key);
+    let refusal = |why: BadToken| Failure::BadContext(why.to_string());
+    match &put.context {
+        ContextArg::Blind => Ok(Condition::None),
+        ContextArg::Sibling => {
+            Err(Failure::BadContext("a linearizable keyspace has no siblings; omit the context".to_string()))
+        }
+        ContextArg::Token(text) => match replace::read_token(text) {
+            None => open(text).map(RevisionToken::condition).map_err(refusal),
+            Some("") => Ok(Condition::None),
+            // The token only orders the put after its read, which consensus does anyway.
+            Some(read) => match open(read) {
+                Ok(_) | Err(BadToken::ReadOnly) => Ok(Condition::None),
+                Err(why) => Err(refusal(why)),
+            },
+        },
+    }
+}

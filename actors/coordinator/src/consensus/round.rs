@@ -1,0 +1,157 @@
+//! One round of votes on a `Prepare` or an `Accept`: sends it, repeats it and counts the answers.
+//!
+//! Invariant (I-35): a reply is a vote only if the replica's promise equals the round's ballot. Every copy of
+//! the message carries the epoch and GC generation in which the local replica began the round.
+
+use super::target::{Target, transfer_us};
+use crate::config::retry_delay_us;
+use crate::quorum::failure::count_u32;
+use crate::quorum::operation::Cx;
+use crate::quorum::timers::take_due;
+use crate::quorum::view::{RequestHeader, View};
+use alloc::vec::Vec;
+use anser_model::state::register::{Ballot, Register};
+use anser_model::{GcGeneration, NodeId, backoff};
+use anser_proto::client::Failure;
+use anser_proto::consensus::register::RegisterAction;
+use anser_proto::replicate::ReplicaRequest;
+use anser_proto::{Capability, Refusal, Tick};
+
+/// The first wait for a silent replica before the message is sent again. Messages are lost only with their
+/// connection.
+pub(super) const RESEND_US_MIN: u64 = 200_000;
+/// The longest such wait.
+const RESEND_US_MAX: u64 = 2_000_000;
+
+#[derive(Debug)]
+pub(super) struct Round {
+    pub ballot: Ballot,
+    pub gc_generation: GcGeneration,
+    /// When the message was first sent.
+    pub began: Tick,
+    /// The merged states of the voters.
+    pub learned: Register,
+    /// Whether every quorum needs a replica that has refused the message for lack of space.
+    pub is_stopped_by_space: bool,
+    message: ReplicaRequest,
+    voters: Vec<NodeId>,
+    /// The replicas that refused the last copy of the message.
+    refused: Vec<NodeId>,
+    /// The replicas that have refused any copy for lack of space.
+    full_disks: Vec<NodeId>,
+    /// When the message goes to the replicas that refused it.
+    retry_at: Option<Tick>,
+    retries: u8,
+    /// When the message goes to all replicas that have not voted.
+    send_at: Tick,
+    sends: u8,
+}
+
+impl Round {
+    /// A round whose message is due at `send_at`.
+    pub fn new(ballot: Ballot, gc_generation: GcGeneration, message: ReplicaRequest, send_at: Tick) -> Round {
+        Round {
+            ballot,
+            gc_generation,
+            began: send_at,
+            learned: Register::default(),
+            message,
+            voters: Vec::new(),
+            refused: Vec::new(),
+            is_stopped_by_space: false,
+            full_disks: Vec::new(),
+            retry_at: None,
+            retries: 0,
+            send_at,
+            sends: 0,
+        }
+    }
+
+    pub fn wakes_at(&self) -> Tick {
+        self.retry_at.map_or(self.send_at, |at| at.min(self.send_at))
+    }
+
+    /// Sends the copies of the message that are due.
+    pub fn send_due(&mut self, target: &Target, header: RequestHeader, cx: &mut Cx<'_>) {
+        let now = cx.now.tick;
+        let is_to_all = self.send_at <= now;
+        if !take_due(&mut self.retry_at, now) && !is_to_all {
+            return;
+        }
+        // A replica that has not voted by the time of a repetition may never do so.
+        let is_overdue = is_to_all && self.sends > 0;
+        if target.lacks_room(cx.view) || (is_overdue && !self.full_disks.is_empty()) {
+            self.ask_for_reserve(cx.view);
+        }
+        if is_to_all {
+            let wait_us = backoff(RESEND_US_MIN, RESEND_US_MAX, self.sends.into());
+            self.sends = self.sends.saturating_add(1);
+            self.send_at =
+                now.plus_us(wait_us + transfer_us(self.message.payload_bytes()) * u64::from(self.sends));
+        }
+        for node in target.plan.replicas.iter().map(|replica| replica.node) {
+            let is_due = (is_to_all || self.refused.contains(&node)) && !self.voters.contains(&node);
+            if is_due && node != cx.view.config.me && !cx.view.is_dead(&node) {
+                cx.view.ask(node, header, self.message.clone(), cx.out);
+            }
+        }
+        self.refused.clear();
+    }
+
+    /// Lets replicas whose space is low accept the proposal (I-321).
+    fn ask_for_reserve(&mut self, view: &View) {
+        if let ReplicaRequest::Register(request) = &mut self.message
+            && let RegisterAction::Accept { state } = &mut request.action
+            && view.protocol.supports(Capability::SpaceReports)
+        {
+            request.action = RegisterAction::AcceptFromReserve { state: core::mem::take(state) };
+        }
+    }
+
+    /// Counts a replica's reply, with the state that it returned. Returns false if it is not a vote.
+    pub fn add(&mut self, node: NodeId, promised: Ballot, state: &Register) -> bool {
+        if promised != self.ballot {
+            return false;
+        }
+        self.learned.merge(state);
+        if !self.voters.contains(&node) {
+            self.voters.push(node);
+        }
+        true
+    }
+
+    /// Schedules a retry for a replica that refused.
+    pub fn on_refused(&mut self, node: NodeId, refusal: Refusal, target: &Target, cx: &Cx<'_>) {
+        let now = cx.now.tick;
+        if refusal == Refusal::DiskFull && !self.full_disks.contains(&node) {
+            self.full_disks.push(node);
+            let may_vote = |node: &NodeId| !self.full_disks.contains(node) && !cx.view.is_dead(node);
+            self.is_stopped_by_space = !target.is_quorum(cx.view, may_vote);
+        }
+        if !self.refused.contains(&node) {
+            self.refused.push(node);
+        }
+        if self.retry_at.is_none() {
+            self.retry_at =
+                Some(now.plus_us(retry_delay_us(self.retries) + transfer_us(self.message.payload_bytes())));
+            self.retries = self.retries.saturating_add(1);
+        }
+    }
+
+    /// Whether the voters form a quorum with the local replica.
+    pub fn has_quorum(&self, target: &Target, view: &View) -> bool {
+        target.is_quorum(view, |node| self.voters.contains(node))
+    }
+
+    /// Whether the voters would form a quorum without the local replica, if one of them proposed.
+    pub fn has_remote_majority(&self, target: &Target) -> bool {
+        target.is_majority(|node| self.voters.contains(node))
+    }
+
+    /// The reason to report for a request whose time ends during this round.
+    pub fn shortfall(&self, target: &Target) -> Failure {
+        let needed = target.plan.needed();
+        let alive = count_u32(1 + self.voters.len()).min(needed.saturating_sub(1));
+        if self.full_disks.is_empty() { Failure::Unavailable { needed, alive } } else { Failure::DiskFull }
+    }
+}

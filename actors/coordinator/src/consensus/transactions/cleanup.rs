@@ -1,0 +1,191 @@
+//! Ends transactions without their drivers: finishes committed ones, and resolves intents that block calls.
+//!
+//! | task | first, on other keys | then, on the task's key |
+//! |---|---|---|
+//! | finish a record | install every secondary's intent | `Forget` |
+//! | resolve an intent | discard the primary's intent | install if the primary has a record, else discard |
+//!
+//! Invariants (I-61, I-62): the second step follows the acknowledgement of all of the first. A task is
+//! dropped only after it has tried every key, so that an unavailable key keeps no other locked.
+
+use crate::consensus::answer::Answer;
+use crate::consensus::request::read;
+use crate::consensus::runner::{Runner, Task, TaskBudget, WaveEnd};
+use crate::quorum::operation::Cx;
+use crate::quorum::timers::OpNumber;
+use crate::quorum::view::{Attempt, RequestHeader};
+use crate::types::dispatcher::KeyId;
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec;
+use anser_machine::{Count, RegisterCount};
+use anser_model::Key;
+use anser_model::state::register::{CommitRecord, Request};
+use anser_model::types::operation::{Claim, Reply, TransactionCommand, TransactionId};
+use anser_proto::client::{ClientReply, Outcome};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::{Body, Tick};
+
+/// Most requests that a task sends together, as one wave.
+const WAVE_MAX: u8 = 128;
+const _: () = assert!(WAVE_MAX <= Attempt::ARMING.0);
+
+pub(in crate::consensus) type Cleanups = Runner<Cleanup>;
+
+/// The work that a key's decided state asks for.
+#[derive(Debug)]
+pub(in crate::consensus) enum Work {
+    Finish(CommitRecord),
+    Resolve { claim: Claim, is_expired: bool },
+}
+
+/// Identifies a task. A primary's record may appear while its intent is still being resolved.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::consensus) struct CleanupId {
+    key_id: KeyId,
+    transaction: TransactionId,
+    is_finish: bool,
+}
+
+/// A running task.
+#[derive(Debug)]
+pub(in crate::consensus) struct Cleanup {
+    id: CleanupId,
+    /// The size of a record's keys. Zero for an intent, which blocks a call and so is never refused for size.
+    held_bytes: usize,
+    /// The command of the current step.
+    command: TransactionCommand,
+    /// The command of the second step, until that begins.
+    last: Option<TransactionCommand>,
+    unsent: VecDeque<Key>,
+    /// The number of keys at the front of `unsent` that have had no request.
+    untried: usize,
+    awaited: BTreeMap<Attempt, Key>,
+    /// Whether a request of the current wave was not acknowledged.
+    has_failure: bool,
+    /// Whether the current wave has tried a new key, or got an acknowledgement.
+    has_progressed: bool,
+}
+
+impl Work {
+    /// Starts the task, unless it is running. `round_us` is the duration of a round on its key.
+    pub fn start(self, key_id: KeyId, round_us: u64, cleanups: &mut Cleanups, cx: &mut Cx<'_>) {
+        let count = match self {
+            Work::Finish(_) => None,
+            Work::Resolve { is_expired: true, .. } => Some(RegisterCount::IntentExpired),
+            Work::Resolve { is_expired: false, .. } => Some(RegisterCount::IntentWounded),
+        };
+        let is_started = cleanups.start(Cleanup::new(key_id, self), 0, round_us, cx);
+        if is_started && let Some(count) = count {
+            cx.out.count(Count::Register(count));
+        }
+    }
+}
+
+impl Cleanup {
+    fn new(key_id: KeyId, work: Work) -> Cleanup {
+        let id = match &work {
+            Work::Finish(record) => CleanupId { key_id, transaction: record.id, is_finish: true },
+            Work::Resolve { claim, .. } => CleanupId { key_id, transaction: claim.id, is_finish: false },
+        };
+        let command = TransactionCommand::Release { id: id.transaction, commits: id.is_finish };
+        let (unsent, last) = match work {
+            Work::Finish(record) => (record.secondaries.into(), TransactionCommand::Forget { id: record.id }),
+            Work::Resolve { claim, .. } => (VecDeque::from_iter(claim.primary), command.clone()),
+        };
+        let key_bytes = |key: &Key| size_of::<Key>() + key.as_bytes().len();
+        Cleanup {
+            held_bytes: if id.is_finish { unsent.iter().map(key_bytes).sum() } else { 0 },
+            id,
+            command,
+            last: Some(last),
+            untried: unsent.len(),
+            unsent,
+            awaited: BTreeMap::new(),
+            has_failure: false,
+            has_progressed: false,
+        }
+    }
+
+    /// Queues a key whose request was not acknowledged, behind those that have not been tried.
+    fn repeat(&mut self, key: Key) {
+        self.has_failure = true;
+        self.unsent.push_back(key);
+    }
+}
+
+impl Task for Cleanup {
+    type Id = CleanupId;
+    const BUDGET: TaskBudget = TaskBudget {
+        tasks_max: 4096,
+        held_bytes_max: 64 << 20,
+        sending_max: 1024,
+        wave_bytes_max: 0,
+        setbacks_max: 10,
+        // Calls wait for a lost request.
+        doublings_max: 0,
+        deferred: RegisterCount::CleanupDeferred,
+    };
+
+    fn id(&self) -> CleanupId {
+        self.id.clone()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Passes requests to this node's coordinators, which route them like a client's.
+    fn send_wave(&mut self, deadline: Tick, cx: &mut Cx<'_>) -> Option<OpNumber> {
+        if self.unsent.is_empty() {
+            self.command = self.last.take()?;
+            self.unsent.push_back(self.id.key_id.key.clone());
+        }
+        self.has_failure = false;
+        self.has_progressed = self.untried > 0;
+        self.untried = self.untried.saturating_sub(WAVE_MAX.into());
+        let op = cx.view.next_number();
+        let keyspace = &cx.view.ring.as_ref()?.record().keyspace_by_id(self.id.key_id.keyspace)?.name;
+        for attempt in (0..WAVE_MAX).map(Attempt) {
+            let Some(key) = self.unsent.pop_front() else { break };
+            let request = ExecuteRequest {
+                keyspace: keyspace.clone(),
+                key: key.clone(),
+                request: Request { commands: vec![self.command.clone().into()], ..read() },
+                read_level: None,
+                write_level: None,
+            };
+            let header = RequestHeader { op, attempt, epoch: cx.view.ring_version(), deadline };
+            cx.view.forward(cx.view.config.me, header, Body::ForwardExecute(Box::new(request)), cx.out);
+            self.awaited.insert(attempt, key);
+        }
+        Some(op)
+    }
+
+    fn on_answer(&mut self, attempt: Attempt, answer: Answer, _: &mut Cx<'_>) -> bool {
+        let Some(key) = self.awaited.remove(&attempt) else { return false };
+        match answer {
+            Answer::Forwarded(ClientReply { outcome: Outcome::Executed(executed), .. }) => {
+                self.has_progressed = true;
+                if let Some(TransactionCommand::Release { commits, .. }) = &mut self.last {
+                    *commits = executed.replies == [Reply::Committed];
+                }
+            }
+            _ => self.repeat(key),
+        }
+        self.awaited.is_empty()
+    }
+
+    fn end_wave(&mut self) -> WaveEnd {
+        for key in core::mem::take(&mut self.awaited).into_values() {
+            self.repeat(key);
+        }
+        if self.has_failure {
+            WaveEnd::Incomplete { has_progressed: self.has_progressed }
+        } else if self.unsent.is_empty() && self.last.is_none() {
+            WaveEnd::Finished
+        } else {
+            WaveEnd::Complete
+        }
+    }
+}

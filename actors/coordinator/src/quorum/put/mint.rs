@@ -1,0 +1,323 @@
+//! Chooses the node that mints a write, and tracks the attempts. Sends nothing itself.
+//!
+//! A fallback node mints if no replica answers, but not if the replicas are overloaded or full.
+//!
+//! Invariant (I-7): an attempt counts as possibly applied from when it is sent until a reply proves
+//! otherwise.
+
+use crate::config::{MINT_ATTEMPTS_MAX, MINT_PATIENCE_MS_MIN, MINT_PATIENCE_PARTS, retry_delay_us};
+use crate::quorum::failure::Setback;
+use crate::quorum::route::{FallbackNode, Plan};
+use crate::quorum::timers::take_due;
+use crate::quorum::view::{Attempt, View};
+use alloc::vec::Vec;
+use anser_model::{Level, NodeId, RequestId, minter_order};
+use anser_proto::Tick;
+use anser_proto::client::Failure;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum MintStatus {
+    /// No reply yet.
+    Waiting,
+    /// The reply proves that nothing was minted.
+    Nothing,
+    /// The reply leaves open whether the write was minted.
+    Open,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct MintAttempt {
+    node: NodeId,
+    attempt: Attempt,
+    status: MintStatus,
+}
+
+/// The next action in minting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MintStep {
+    /// Wait for a reply or the deadline.
+    Wait,
+    /// Ask this node to mint.
+    Ask(NodeId),
+    /// Back off, then start again with the first node.
+    Pause,
+    /// No node is left to ask, and no reply is pending.
+    GiveUp,
+}
+
+/// The mint attempts of one write.
+#[derive(Debug)]
+pub(crate) struct Minting {
+    /// The replicas, followed by `fallbacks` fallback nodes.
+    order: Vec<NodeId>,
+    fallbacks: usize,
+    /// Index in `order` of the next node to ask.
+    next: usize,
+    attempts: Vec<MintAttempt>,
+    patience_us: u64,
+    /// When to stop waiting for the latest attempt.
+    move_on_at: Option<Tick>,
+    /// When the backoff ends.
+    again_at: Option<Tick>,
+    pauses: u8,
+    needs_backoff: bool,
+    is_final: bool,
+    failure: Option<Failure>,
+}
+
+/// The nodes that may mint, in the order to try.
+#[derive(Debug, Default)]
+pub(crate) struct MintOrder {
+    pub replicas: Vec<NodeId>,
+    pub fallbacks: Vec<NodeId>,
+}
+
+/// The live replicas in the order to try, local data centre first; and the fallback nodes, this node first.
+pub(crate) fn minters(view: &View, plan: &Plan, rid: RequestId, is_sloppy: bool) -> MintOrder {
+    // A coordinator in another data centre would apply a local level to its own replicas.
+    let near_only = match plan.level {
+        Level::LocalOne | Level::LocalQuorum => true,
+        Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum => false,
+    };
+    let replicas =
+        plan.replicas.iter().filter(|replica| !replica.is_incoming && (replica.local || !near_only));
+    let nodes: Vec<NodeId> =
+        replicas.map(|replica| replica.node).filter(|node| !view.is_dead(node)).collect();
+    let mut order = minter_order(rid, &nodes);
+    order.sort_by_key(|node| (view.peer_state(node), !plan.is_local(node)));
+    let is_near =
+        |fallback: &&FallbackNode| !near_only || fallback.replicas.iter().any(|near| plan.is_local(near));
+    let fallbacks = plan.fallbacks.iter().filter(|fallback| is_sloppy && !view.is_dead(&fallback.node));
+    let mut fallbacks: Vec<NodeId> = fallbacks.filter(is_near).map(|fallback| fallback.node).collect();
+    fallbacks.sort_by_key(|node| (*node != view.config.me, view.peer_state(node)));
+    MintOrder { replicas: order, fallbacks }
+}
+
+impl Minting {
+    /// `left_us` is the time until the put's deadline.
+    pub fn new(order: Vec<NodeId>, left_us: u64) -> Minting {
+        Minting {
+            order,
+            fallbacks: 0,
+            next: 0,
+            attempts: Vec::new(),
+            patience_us: (left_us / MINT_PATIENCE_PARTS).max(MINT_PATIENCE_MS_MIN * 1000),
+            move_on_at: None,
+            again_at: None,
+            pauses: 0,
+            needs_backoff: false,
+            is_final: false,
+            failure: None,
+        }
+    }
+
+    pub fn next(&mut self, is_dead: impl Fn(&NodeId) -> bool) -> MintStep {
+        let may_retry = self.attempts.len() < MINT_ATTEMPTS_MAX && !self.is_final;
+        let needs_backoff = core::mem::take(&mut self.needs_backoff);
+        if may_retry && needs_backoff {
+            return MintStep::Pause;
+        }
+        let replicas = self.order.len() - self.fallbacks;
+        let last = if self.is_overloaded() { replicas } else { self.order.len() };
+        while may_retry
+            && self.next < last
+            && let Some(node) = self.order.get(self.next)
+        {
+            self.next += 1;
+            if !is_dead(node) {
+                return MintStep::Ask(*node);
+            }
+        }
+        if self.attempts.iter().any(|attempt| attempt.status == MintStatus::Waiting) {
+            MintStep::Wait
+        } else if may_retry && self.may_have_minted() {
+            MintStep::Pause
+        } else {
+            MintStep::GiveUp
+        }
+    }
+
+    /// Whether the last refusal was for lack of queue capacity or disk space.
+    fn is_overloaded(&self) -> bool {
+        matches!(self.failure, Some(Failure::Overloaded | Failure::DiskFull))
+    }
+
+    pub fn asked(&mut self, node: NodeId, attempt: Attempt, now: Tick) {
+        self.attempts.push(MintAttempt { node, attempt, status: MintStatus::Waiting });
+        self.move_on_at = Some(now.plus_us(self.patience_us));
+    }
+
+    /// Starts a backoff, after which the first node is asked again.
+    pub fn pause(&mut self, now: Tick) {
+        self.next = 0;
+        self.move_on_at = None;
+        self.again_at = Some(now.plus_us(retry_delay_us(self.pauses)));
+        self.pauses = self.pauses.saturating_add(1);
+    }
+
+    /// Records a negative reply. Returns false for a late or duplicate one.
+    pub fn answered(&mut self, node: NodeId, attempt: Attempt, setback: Setback) -> bool {
+        let waited = |sent: &&mut MintAttempt| {
+            sent.node == node && sent.attempt == attempt && sent.status == MintStatus::Waiting
+        };
+        let Some(attempt) = self.attempts.iter_mut().find(waited) else { return false };
+        attempt.status = MintStatus::Nothing;
+        match setback {
+            Setback::Elsewhere(failure) => self.failure = Some(failure),
+            Setback::Again => {
+                self.failure = Some(Failure::NotReady);
+                self.needs_backoff = true;
+            }
+            Setback::Open => attempt.status = MintStatus::Open,
+            Setback::Final(failure) => {
+                self.failure = Some(failure);
+                self.is_final = true;
+            }
+        }
+        true
+    }
+
+    /// Abandons the minted state and starts again with the first node. All attempts remain possibly applied.
+    pub fn abandon(&mut self) {
+        self.attempts.iter_mut().for_each(|attempt| attempt.status = MintStatus::Open);
+        self.next = 0;
+    }
+
+    /// Whether any node may have minted, or still may.
+    pub fn may_have_minted(&self) -> bool {
+        self.attempts.iter().any(|attempt| attempt.status != MintStatus::Nothing)
+    }
+
+    /// Whether the latest attempt is pending at a dead node.
+    pub fn waits_for(&self, is_dead: impl Fn(&NodeId) -> bool) -> bool {
+        self.attempts.last().is_some_and(|last| last.status == MintStatus::Waiting && is_dead(&last.node))
+    }
+
+    /// Whether the attempt belongs to this write.
+    pub fn has(&self, node: NodeId, attempt: Attempt) -> bool {
+        self.attempts.iter().any(|sent| sent.node == node && sent.attempt == attempt)
+    }
+
+    /// The failure implied by the last refusal.
+    pub fn failure(&self) -> Option<Failure> {
+        self.failure.clone()
+    }
+
+    /// Replaces the order after a ring change, and ends any backoff.
+    pub fn reroute(&mut self, MintOrder { replicas, fallbacks }: MintOrder, now: Tick) {
+        self.order = replicas;
+        self.fallbacks = fallbacks.len();
+        self.order.extend(fallbacks);
+        self.next = self.next.min(self.order.len());
+        if self.again_at.is_some() {
+            self.again_at = Some(now);
+        }
+    }
+
+    pub fn wakes_at(&self) -> Option<Tick> {
+        crate::quorum::timers::earlier(self.move_on_at, self.again_at)
+    }
+
+    /// Whether the wait for a minter or the backoff has ended. Clears that timer.
+    pub fn is_due(&mut self, now: Tick) -> bool {
+        let impatient = take_due(&mut self.move_on_at, now);
+        take_due(&mut self.again_at, now) || (impatient && self.again_at.is_none())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+    use crate::quorum::route::RoutedReplica;
+    use anser_model::ring::DcName;
+
+    const A: NodeId = NodeId([1; 16]);
+    const B: NodeId = NodeId([2; 16]);
+
+    fn alive(_: &NodeId) -> bool {
+        false
+    }
+
+    fn asked(order: &[NodeId]) -> Minting {
+        let mut minting = Minting::new(order.to_vec(), 300_000);
+        let MintStep::Ask(first) = minting.next(alive) else { panic!("no minter was asked") };
+        minting.asked(first, Attempt(1), Tick(0));
+        minting
+    }
+
+    #[test]
+    fn local_replicas_mint_first_and_alone_for_local_levels() {
+        let view = View::new(Config::new(NodeId([9; 16]), DcName::new("dc1").unwrap(), 1, 1));
+        let node = |n: u8| NodeId([n; 16]);
+        let replica = |n| RoutedReplica { node: node(n), local: n % 2 == 0, is_incoming: false };
+        let replicas: Vec<RoutedReplica> = (1..=6).map(replica).collect();
+        for seq in 0..50 {
+            let plan = |level| Plan::of_replicas(level, replicas.clone(), Vec::new());
+            let order = |level| minters(&view, &plan(level), RequestId { writer: 1, seq }, true).replicas;
+            let local = order(Level::LocalQuorum);
+            assert!(local.len() == 3 && local.iter().all(|near| near.0[0] % 2 == 0), "{local:?}");
+            let all = order(Level::Quorum);
+            assert_eq!((all.len(), &all[..3]), (6, &local[..]));
+        }
+    }
+
+    #[test]
+    fn refusals_lead_to_the_next_minter_and_then_to_the_failure() {
+        let mut minting = asked(&[A, B]);
+        assert!(minting.answered(A, Attempt(1), Setback::Elsewhere(Failure::Overloaded)));
+        assert_eq!(minting.next(alive), MintStep::Ask(B));
+        minting.asked(B, Attempt(2), Tick(0));
+        assert!(minting.answered(B, Attempt(2), Setback::Elsewhere(Failure::NotReady)));
+        assert_eq!(minting.next(alive), MintStep::GiveUp);
+        assert_eq!((minting.may_have_minted(), minting.failure()), (false, Some(Failure::NotReady)));
+    }
+
+    #[test]
+    fn silence_leaves_the_attempt_open_until_it_says_otherwise() {
+        let mut minting = asked(&[A, B]);
+        assert_eq!(minting.wakes_at(), Some(Tick(75_000)));
+        assert!(
+            !minting.is_due(Tick(74_999)) && minting.is_due(Tick(75_000)) && !minting.is_due(Tick(75_000))
+        );
+        assert_eq!(minting.next(alive), MintStep::Ask(B));
+        minting.asked(B, Attempt(2), Tick(100_000));
+        assert!(minting.answered(B, Attempt(2), Setback::Final(Failure::TooManySiblings)));
+        assert_eq!((minting.next(alive), minting.may_have_minted()), (MintStep::Wait, true));
+        assert!(minting.answered(A, Attempt(1), Setback::Elsewhere(Failure::Overloaded)));
+        assert!(!minting.answered(A, Attempt(1), Setback::Open), "a duplicate reply");
+        assert_eq!((minting.next(alive), minting.may_have_minted()), (MintStep::GiveUp, false));
+    }
+
+    #[test]
+    fn a_crash_stays_open_and_is_asked_again_a_bounded_number_of_times() {
+        let mut minting = asked(&[A]);
+        let mut attempt = 1;
+        while minting.answered(A, Attempt(attempt), Setback::Open) {
+            match minting.next(alive) {
+                MintStep::Pause => minting.pause(Tick(0)),
+                MintStep::GiveUp => break,
+                MintStep::Wait | MintStep::Ask(_) => panic!("no pause"),
+            }
+            let MintStep::Ask(node) = minting.next(alive) else { panic!("no minter was asked") };
+            attempt += 1;
+            minting.asked(node, Attempt(attempt), Tick(0));
+        }
+        assert_eq!((usize::from(attempt), minting.may_have_minted()), (MINT_ATTEMPTS_MAX, true));
+    }
+
+    #[test]
+    fn dead_minters_are_skipped_and_a_newer_ring_ends_the_backoff() {
+        let mut minting = Minting::new(vec![A, B], 0);
+        assert_eq!(minting.next(|node| *node == A), MintStep::Ask(B));
+        minting.asked(B, Attempt(1), Tick(0));
+        assert!(minting.waits_for(|node| *node == B));
+        minting.answered(B, Attempt(1), Setback::Again);
+        assert_eq!(minting.next(alive), MintStep::Pause);
+        minting.pause(Tick(0));
+        assert_eq!(minting.wakes_at(), Some(Tick(4_000)));
+        minting.reroute(MintOrder { replicas: vec![B], fallbacks: Vec::new() }, Tick(7));
+        assert!(minting.is_due(Tick(7)));
+        assert_eq!(minting.next(alive), MintStep::Ask(B));
+    }
+}

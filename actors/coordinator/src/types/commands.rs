@@ -1,0 +1,138 @@
+//! The limits, the metric label and the reply of a request of commands, in both modes.
+
+use crate::quorum::failure::too_large;
+use alloc::vec::Vec;
+use anser_machine::Op;
+use anser_model::RingVersion;
+use anser_model::state::register::Request;
+use anser_model::types::operation::{
+    COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Reply, SetCommand,
+    SortedSetCommand, StringCommand, count_commands,
+};
+use anser_proto::client::{Failure, GetReceipt, PutReceipt};
+use anser_proto::consensus::register::ExecuteReply;
+use anser_proto::frame::FRAME_BYTES_MAX;
+use anser_proto::objection::Objection;
+use anser_proto::{Capability, Version};
+
+/// Most bytes of values in the replies to one request, which must fit a frame. It covers the image of a
+/// collection with two full layers of edits.
+const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX / 4 * 3;
+
+/// Most [costly](is_costly) requests in a batch. A replica executes a batch in one step, and all its replies
+/// are held until it is replicated.
+pub(crate) const COSTLY_PER_BATCH_MAX: usize = 8;
+
+/// The nodes that took part in a request, as an [`ExecuteReply`] reports them.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Receipt {
+    pub replicas: u8,
+    pub durable: u8,
+    pub fallbacks: u8,
+    pub ring_version: RingVersion,
+}
+
+impl From<GetReceipt> for Receipt {
+    fn from(GetReceipt { replicas, answered, fallbacks, step: ring_version, .. }: GetReceipt) -> Receipt {
+        Receipt { replicas, durable: answered, fallbacks, ring_version }
+    }
+}
+
+impl From<PutReceipt> for Receipt {
+    fn from(PutReceipt { replicas, durable, fallbacks, step: ring_version, .. }: PutReceipt) -> Receipt {
+        Receipt { replicas, durable, fallbacks, ring_version }
+    }
+}
+
+/// Refuses too many commands, and more than `value_bytes_max` bytes in all of them together.
+pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Result<(), Failure> {
+    if count_commands(commands) > COMMANDS_MAX {
+        return Err(Objection::TooManyCommands.into());
+    }
+    // The keys that a transaction names have their own limit, and so have pages and bookmarks.
+    let on_value = commands
+        .iter()
+        .filter(|command| !matches!(command, Command::Transaction(_) | Command::Page(_) | Command::Piece(_)));
+    if on_value.map(Command::payload_bytes).sum::<usize>() > value_bytes_max {
+        return Err(too_large(value_bytes_max));
+    }
+    Ok(())
+}
+
+/// Refuses commands that some member could not decode or store (I-265, I-272).
+pub(crate) fn check_capabilities(commands: &[Command], cluster: Version) -> Result<(), Failure> {
+    if commands.iter().filter_map(Capability::needed_by).all(|needed| cluster.supports(needed)) {
+        return Ok(());
+    }
+    // Not a new objection, which a requester of the previous release could not decode.
+    let why = "the command needs release 0.6.0 on every member; finish the upgrade of the cluster";
+    Err(Failure::BadContext(why.into()))
+}
+
+/// Replaces reads in pieces with whole reads, for a key that cannot be paged.
+pub(crate) fn read_whole(commands: &mut [Command]) {
+    for command in commands {
+        if let Command::Piece(piece @ (PieceCommand::ReadUpTo(_) | PieceCommand::Scan { .. })) = command {
+            *command = piece.unpaged();
+        }
+    }
+}
+
+/// The reply to a request. It fails if the replies are too large, which leaves a write *unknown*.
+pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteReply, Failure> {
+    if replies.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX {
+        return Err(too_large(REPLY_BYTES_MAX));
+    }
+    let Receipt { replicas, durable, fallbacks, ring_version } = receipt;
+    Ok(ExecuteReply { replies, replicas, durable, fallbacks, ring_version })
+}
+
+/// Whether a request can need memory in proportion to the key's value, however small it is itself: it lists
+/// a collection, or copies a string. Other replies are small, hold removed elements, or share their bytes.
+pub(crate) fn is_costly(request: &Request) -> bool {
+    let is_costly = |command: &Command| {
+        matches!(
+            command,
+            Command::Key(KeyCommand::Read)
+                | Command::Piece(_)
+                | Command::String(
+                    StringCommand::Append(_)
+                        | StringCommand::SetRange { .. }
+                        | StringCommand::SetBit { .. }
+                        | StringCommand::BitFields(_)
+                )
+                | Command::Map(
+                    MapCommand::All | MapCommand::Fields | MapCommand::Values | MapCommand::Random(_)
+                )
+                | Command::Set(SetCommand::Members | SetCommand::Random(_))
+                | Command::SortedSet(
+                    SortedSetCommand::Range { .. } | SortedSetCommand::Random(_) | SortedSetCommand::Operand
+                )
+                | Command::List(ListCommand::Range(..) | ListCommand::Find { .. })
+        ) || matches!(command, Command::Stream { command, .. } if command.is_listing())
+    };
+    // A lone `Get` is a plain get. Its one reply is bounded by the limit on collections.
+    let commands = &request.commands;
+    commands.iter().any(is_costly) || (commands.len() > 1 && commands.contains(&Command::Get))
+}
+
+/// The label under which a request is counted.
+pub(crate) fn kind(request: &Request) -> Op {
+    if request.is_read() {
+        Op::Get
+    } else if stores_value(request) || request.transaction().is_some() {
+        Op::Put
+    } else {
+        Op::Delete
+    }
+}
+
+/// Whether the request adds to a sketch. Unlike other additions, that makes no edit for a known element.
+pub(crate) fn adds_to_sketch(request: &Request) -> bool {
+    request.commands.iter().any(|command| matches!(command, Command::String(StringCommand::AddToSketch(_))))
+}
+
+/// Whether the request may store data, and so needs disk space.
+pub(crate) fn stores_value(request: &Request) -> bool {
+    request.commands.iter().any(Command::stores_data)
+}

@@ -1,0 +1,75 @@
+//! A set of state machines by operation number, each with one timer.
+
+use crate::quorum::timers::{OpNumber, OpTimers};
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use anser_proto::Tick;
+
+/// The wake-up time of an entry without a timer.
+pub(crate) const NEVER: Tick = Tick(u64::MAX);
+
+#[derive(Debug)]
+pub(crate) struct OpTable<T> {
+    /// Each entry with the time under which it is registered in `timers`.
+    entries: BTreeMap<OpNumber, (Tick, Box<T>)>,
+    timers: OpTimers,
+}
+
+impl<T> Default for OpTable<T> {
+    fn default() -> OpTable<T> {
+        OpTable { entries: BTreeMap::new(), timers: OpTimers::default() }
+    }
+}
+
+impl<T> OpTable<T> {
+    /// Adds an entry. As with [`OpTable::wake_by`], it wakes only after `now`.
+    pub fn insert(&mut self, op: OpNumber, wakes_at: Tick, now: Tick, entry: Box<T>) {
+        let wakes_at = wakes_at.max(now.plus_us(1));
+        if wakes_at != NEVER {
+            self.timers.add(wakes_at, op);
+        }
+        self.entries.insert(op, (wakes_at, entry));
+    }
+
+    pub fn get(&self, op: OpNumber) -> Option<&T> {
+        self.entries.get(&op).map(|(_, entry)| &**entry)
+    }
+
+    pub fn get_mut(&mut self, op: OpNumber) -> Option<&mut T> {
+        self.entries.get_mut(&op).map(|(_, entry)| &mut **entry)
+    }
+
+    pub fn remove(&mut self, op: OpNumber) -> Option<Box<T>> {
+        let (wakes_at, entry) = self.entries.remove(&op)?;
+        self.timers.remove(wakes_at, op);
+        Some(entry)
+    }
+
+    pub fn numbers(&self) -> Vec<OpNumber> {
+        self.entries.keys().copied().collect()
+    }
+
+    /// Wakes the entry at `at` or earlier, but after `now`, so that a loop over due timers terminates.
+    pub fn wake_by(&mut self, op: OpNumber, at: Tick, now: Tick) {
+        let at = at.max(now.plus_us(1));
+        if let Some((wakes_at, _)) = self.entries.get_mut(&op).filter(|(wakes_at, _)| at < *wakes_at) {
+            self.timers.remove(*wakes_at, op);
+            self.timers.add(at, op);
+            *wakes_at = at;
+        }
+    }
+
+    pub fn next_timeout(&self) -> Option<Tick> {
+        self.timers.next()
+    }
+
+    /// The earliest entry that is due. It has no timer until [`OpTable::wake_by`] is called.
+    pub fn pop_due(&mut self, now: Tick) -> Option<OpNumber> {
+        let op = self.timers.pop_due(now)?;
+        if let Some((wakes_at, _)) = self.entries.get_mut(&op) {
+            *wakes_at = NEVER;
+        }
+        Some(op)
+    }
+}

@@ -1,0 +1,192 @@
+//! Executes one admitted operation on a key whose stored state has been looked up.
+//!
+//! Invariant: acknowledgements and read results wait for the log sync that covers them. Only coordinators of
+//! keyspaces with durability `interval` are answered from memory, with [`ReplicaReply::InMemory`] for writes.
+//!
+//! Invariant (I-45): a state with cells is returned only once it is durable, whatever the keyspace's
+//! durability.
+
+use super::footprint;
+use super::merge::merge;
+use super::mint::{is_outdated, mint};
+use super::operation::{KeyAction, KeyOperation, OperationError, complete, decode_metadata, encoded};
+use crate::consensus::RegisterStep;
+use crate::shard::disk_space::SpaceEffect;
+use crate::shard::tombstones::{is_covered, is_dead};
+use crate::shard::{Shard, StoredState};
+use crate::types::UpdateStep;
+use anser_machine::{Count, Now, Outbox};
+use anser_model::{KeyState, VersionBody};
+use anser_proto::replicate::{ReadMode, ReplicaReply};
+use anser_proto::{Refusal, Role};
+use anser_storage::StoreKey;
+use bytes::Bytes;
+
+impl KeyOperation {
+    /// Applies the operation to `stored`, and replies.
+    pub(crate) fn execute(
+        &self,
+        shard: &mut Shard,
+        now: Now,
+        key: &StoreKey,
+        stored: &mut StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        let gc_generation = shard.gc_generation();
+        match &self.action {
+            KeyAction::MintRemote { write, is_unread: true } if is_outdated(stored, write)? => {
+                return self.read(shard, now, ReadMode::Stamp, stored, out);
+            }
+            KeyAction::Mint(write) | KeyAction::MintRemote { write, .. } => {
+                shard.check_capacity(|| write.body == VersionBody::Tombstone)?;
+                match mint(shard, now, stored, write)? {
+                    Some(state) => shard.append(key, &state, &state.encode(), stored, out),
+                    None => out.count(Count::RetryKnown),
+                }
+            }
+            KeyAction::Store(sent) => self.store(shard, now, sent, key, stored, out)?,
+            KeyAction::Adopt(adopt) => self.store(shard, now, &adopt.state, key, stored, out)?,
+            // A purge needs memory like any write. It skips `check_capacity`, to work on a full disk too.
+            KeyAction::Erase(_) if shard.are_memtables_full() || !shard.log.budget.admits(0) => {
+                return Err(Refusal::Busy.into());
+            }
+            KeyAction::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
+            KeyAction::Register(request) => {
+                return RegisterStep { shard, operation: self, key, stored, out }.execute(now, request);
+            }
+            KeyAction::Update(request) => {
+                return UpdateStep { shard, requester: &self.requester, key, stored, out }
+                    .execute(now, request);
+            }
+            KeyAction::Read(want) => return self.read(shard, now, *want, stored, out),
+        }
+        if matches!(self.action, KeyAction::Mint(_) | KeyAction::MintRemote { .. } | KeyAction::Adopt(_)) {
+            let minted = ReplicaReply::Minted { state: encoded(shard, stored)?, gc_generation };
+            if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
+                shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
+                return Ok(());
+            }
+            // Sent before the sync, so that replication runs in parallel with it.
+            self.requester.reply(minted, out);
+        }
+        if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
+            self.requester.reply(ReplicaReply::InMemory, out);
+        } else {
+            shard.log.reply_when_synced(&self.requester, ReplicaReply::Durable, stored.lsn, out);
+        }
+        Ok(())
+    }
+
+    /// Merges a state from another replica.
+    fn store(
+        &self,
+        shard: &mut Shard,
+        now: Now,
+        sent: &Bytes,
+        key: &StoreKey,
+        stored: &mut StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        // The footprint is computed only while space is low.
+        let needs_stored = !shard.disk_space.is_enough() && !footprint::has_only_stubs(sent);
+        let known = if needs_stored { complete(stored)? } else { None };
+        shard.check_capacity_for(|| self.footprint(known, sent, now))?;
+        let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
+        let merged = merge(stored, sent, shard.minter, is_linearizable, shard.due_by_ms(now), out)?;
+        if let Some((state, bytes)) = merged {
+            shard.append(key, &state, &bytes, stored, out);
+        }
+        Ok(())
+    }
+
+    /// The footprint of storing `sent`. Tombstone GC waits for all hints, so their data is a prerequisite.
+    fn footprint(&self, stored: Option<&Bytes>, sent: &Bytes, now: Now) -> SpaceEffect {
+        match footprint::of_state(stored, sent, now.wall_ms) {
+            SpaceEffect::Data if self.is_handoff => SpaceEffect::GcPrerequisite,
+            footprint => footprint,
+        }
+    }
+
+    fn read(
+        &self,
+        shard: &mut Shard,
+        now: Now,
+        want: ReadMode,
+        stored: &StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        let gc_generation = shard.gc_generation();
+        let has_cells = stored.has_cells();
+        let reply = match want {
+            ReadMode::Full => {
+                // The shard reads its own state only for tombstone GC, which sends stubs.
+                let is_own_read = self.requester.from == self.requester.to;
+                let due_by_ms = if is_own_read { shard.due_by_ms(now) } else { None };
+                let shrunk = due_by_ms.and_then(|ms| stored.entry.as_ref()?.shrunk(ms));
+                ReplicaReply::State {
+                    state: shrunk.map_or_else(|| encoded(shard, stored), Ok)?,
+                    gc_generation,
+                }
+            }
+            ReadMode::Digest => {
+                ReplicaReply::Digest { digest: decode_metadata(stored)?.digest(), gc_generation }
+            }
+            ReadMode::Stamp => {
+                ReplicaReply::Stamp { newest: decode_metadata(stored)?.newest(), has_cells, gc_generation }
+            }
+        };
+        // A timestamp without its writer covers no cell.
+        if want == ReadMode::Stamp || (self.is_answered_from_memory(shard) && !has_cells) {
+            self.requester.reply(reply, out);
+        } else {
+            shard.log.return_when_synced(&self.requester, reply, stored.lsn, out);
+        }
+        Ok(())
+    }
+
+    /// Whether the reply may precede the sync. Never for transfers: a completed rebuild is permanent, so its
+    /// data must be durable at both ends.
+    ///
+    /// The write still joins the next sync, so a crash loses only milliseconds. Delaying it for a whole
+    /// interval would save at most a sixth of a put's CPU time, but needs a second kind of append and puts a
+    /// hundred times as much data at risk.
+    fn is_answered_from_memory(&self, shard: &Shard) -> bool {
+        self.requester.from.role == Role::Coordinator
+            && shard.assignment.as_ref().is_some_and(|ring| ring.acks_from_memory(self.place.keyspace))
+    }
+}
+
+/// Replaces a key with the empty state, once tombstone GC has made `dead` durable on all replicas and fenced
+/// off older states. A key that was written since keeps its whole state.
+fn erase(
+    shard: &mut Shard,
+    now: Now,
+    dead: &Bytes,
+    key: &StoreKey,
+    stored: &mut StoredState,
+    out: &mut Outbox,
+) -> Result<(), OperationError> {
+    let dead = KeyState::decode(dead).map_err(|_| Refusal::NotAllowed)?;
+    let state = decode_metadata(stored)?;
+    if state != KeyState::default() && is_covered(&state, &dead) {
+        let floor = shard.status.fence().unwrap_or_default().floor;
+        if state.register().is_some_and(|register| !register.is_collectable(floor)) {
+            // This replica could later propose a ballot or a revision below the erased one.
+            return Err(Refusal::BadClock.into());
+        }
+        if state.needs_purge() {
+            // This replica's next update would remove a deadline on the others, but not their expired cells.
+            return Err(Refusal::NotAllowed.into());
+        }
+        if state.has_cells() && state.newest() > floor {
+            // This replica could later write below the erased timestamps, under the same writer ID.
+            return Err(Refusal::BadClock.into());
+        }
+        if !is_dead(&state, now.wall_ms.saturating_sub(shard.config.limits.max_drift_ms)) {
+            // By this node's clock the value has not expired yet.
+            return Err(Refusal::BadClock.into());
+        }
+        shard.append(key, &KeyState::default(), &shard.empty_state.clone(), stored, out);
+    }
+    Ok(())
+}

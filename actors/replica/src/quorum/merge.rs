@@ -1,0 +1,79 @@
+//! Merges a key state from another replica into the stored state, and shrinks the result if it is due.
+
+use super::operation::{OperationError, complete, updated};
+use crate::shard::{Minter, StoredState};
+use anser_machine::{Count, Outbox};
+use anser_model::KeyState;
+use anser_model::state::MergeOutcome;
+use anser_proto::Refusal;
+use anser_storage::Stored;
+use bytes::Bytes;
+
+/// Returns the merged state and its encoding, or `None` if that is the stored state.
+pub(super) fn merge(
+    stored: &StoredState,
+    sent: &Bytes,
+    minter: Minter,
+    is_linearizable: bool,
+    due_by_ms: Option<u64>,
+    out: &mut Outbox,
+) -> Result<Option<(KeyState, Bytes)>, OperationError> {
+    let current = stored.entry.as_ref().and_then(Stored::state);
+    // The encoding is canonical.
+    if current == Some(sent) && due_by_ms.and_then(|ms| KeyState::encoded_shrunk(sent, ms)).is_none() {
+        return Ok(None);
+    }
+    let shrink = |state: &mut KeyState| due_by_ms.is_some_and(|ms| state.shrink(ms));
+    let mut other = decode_sent(sent, minter, is_linearizable)?;
+    if stored.entry.is_none() {
+        let encoded = if shrink(&mut other) { other.encode() } else { sent.clone() };
+        return Ok((other != KeyState::default()).then_some((other, encoded)));
+    }
+    if other.has_cells() {
+        // Cells may build on the stored values.
+        complete(stored)?;
+    }
+    // Shrinking follows the merge, since either side may hold a renewal of the other's value.
+    let (state, (merged, is_shrunk)) = updated(stored, |state| (state.merge(&other), shrink(state)))?;
+    // The empty values of a head differ from the sent ones, which is no clash.
+    if current.is_some() || !is_shrunk {
+        count_clashes(merged, out);
+    }
+    if !merged.changed && !is_shrunk {
+        return Ok(None);
+    }
+    // Usually the sender had seen the whole stored state, and its encoding can be reused.
+    let encoded = if state == other { sent.clone() } else { state.encode() };
+    let is_stub_again = is_shrunk && current == Some(&encoded);
+    Ok((!is_stub_again).then_some((state, encoded)))
+}
+
+/// Decodes a state from another node, and checks that this shard may merge it.
+pub(crate) fn decode_sent(
+    sent: &Bytes,
+    minter: Minter,
+    is_linearizable: bool,
+) -> Result<KeyState, OperationError> {
+    let state = KeyState::decode_shared(sent).ok().filter(|state| fits_mode(state, is_linearizable));
+    let state = state.ok_or(Refusal::NotAllowed)?;
+    if state.context().get(&minter.author) > minter.counter {
+        return Err(OperationError::DuplicateInstance);
+    }
+    Ok(state)
+}
+
+/// Merges `other` into `state`, and returns whether that changed it.
+pub(crate) fn merge_into(state: &mut KeyState, other: &KeyState, out: &mut Outbox) -> bool {
+    let merged = state.merge(other);
+    count_clashes(merged, out);
+    merged.changed
+}
+
+fn count_clashes(merged: MergeOutcome, out: &mut Outbox) {
+    (0..merged.clashes).for_each(|_| out.count(Count::BodyClash));
+}
+
+/// Whether a keyspace of this mode may store the state. The empty state fits both modes.
+pub(crate) fn fits_mode(state: &KeyState, is_linearizable: bool) -> bool {
+    state.register().is_some() == is_linearizable || *state == KeyState::default()
+}

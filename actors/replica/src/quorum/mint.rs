@@ -1,0 +1,103 @@
+//! Mints a write: checks its timestamp and assigns it a dot.
+//!
+//! Invariant (I-1): each counter value is used once, under an instance ID that no other shard has, and a
+//! known request ID is never minted again. The caller appends the new state before it sends any reply.
+
+use super::operation::{OperationError, complete, decode_metadata, updated};
+use crate::shard::{Minter, Shard, StoredState};
+use anser_machine::Now;
+use anser_model::state::{MintError, Minted, SIBLING_BYTES_MAX, Stamp, Supersedes, Write, body_bytes};
+use anser_model::{Hlc, KeyState};
+use anser_proto::Refusal;
+use anser_storage::Stored;
+
+/// Returns the stored state with `write` as a new version, or `None` if the state knows the write already.
+pub(super) fn mint(
+    shard: &mut Shard,
+    now: Now,
+    stored: &StoredState,
+    write: &Write,
+) -> Result<Option<KeyState>, OperationError> {
+    if stored.entry.as_ref().map_or(0, Stored::state_bytes) + body_bytes(&write.body) > SIBLING_BYTES_MAX {
+        // The limit on siblings depends on the size of each value.
+        complete(stored)?;
+    }
+    let (state, minted) = updated(stored, |state| add_version(shard, now, state, write))?;
+    if minted? == Minted::Known {
+        return Ok(None);
+    }
+    shard.minter.counter += 1;
+    Ok(Some(state))
+}
+
+/// Whether the coordinator of an unread put would have acted differently, had it read this replica (I-249).
+pub(crate) fn is_outdated(stored: &StoredState, write: &Write) -> Result<bool, OperationError> {
+    let state = decode_metadata(stored)?;
+    let is_replaceable = state.newest() < write.issued && !state.has_cells();
+    Ok(!is_replaceable && !state.knows(&write.rid))
+}
+
+/// Checks `write`, and adds it to `state` with the shard's next dot.
+fn add_version(
+    shard: &Shard,
+    now: Now,
+    state: &mut KeyState,
+    write: &Write,
+) -> Result<Minted, OperationError> {
+    let Minter { author, counter } = shard.minter;
+    let max_drift_ms = shard.config.limits.max_drift_ms;
+    let is_ordered = write.seen == Supersedes::Ordered;
+    if is_ordered {
+        check_order(state, write)?;
+    }
+    // A known retry succeeds at any age, since nothing is minted for it.
+    if state.has_seen(&write.rid, write.issued) {
+        if !is_ordered {
+            check_superseded(state, write, max_drift_ms)?;
+        }
+        return Ok(Minted::Known);
+    }
+    let floor = shard.status.fence().unwrap_or_default().floor;
+    if write.issued <= floor {
+        // If the clocks were set back below the floor, a reissue at the current time would be too old again.
+        let needs_later_time = !write.retry && floor.ms() >= now.wall_ms;
+        return Err(if needs_later_time { Refusal::ClockBehind(floor) } else { Refusal::TooOld }.into());
+    }
+    let (token_counter, token_time) = match &write.seen {
+        Supersedes::Token { context, clocks, .. } => (context.get(&author), clocks.newest),
+        Supersedes::Present | Supersedes::Nothing | Supersedes::Older | Supersedes::Ordered => {
+            (0, Hlc::default())
+        }
+    };
+    // A key that was written while a clock ran ahead must remain writable, with a slightly later timestamp.
+    let latest_ms = now.wall_ms.max(state.newest().ms()).max(token_time.ms()).max(floor.ms());
+    if write.issued.ms() > latest_ms.saturating_add(max_drift_ms) {
+        return Err(Refusal::BadClock.into());
+    }
+    if token_counter.max(state.context().get(&author)) > counter {
+        return Err(OperationError::DuplicateInstance);
+    }
+    let minted = state.mint(author, counter.saturating_add(1), write);
+    minted.map_err(|MintError::TooManySiblings| Refusal::TooManySiblings.into())
+}
+
+/// Refuses the first attempt of a `Set` that a command has overtaken, so that it gets a later timestamp
+/// (I-49). A retry keeps its timestamp, since an earlier attempt may have taken effect with it.
+fn check_order(state: &KeyState, write: &Write) -> Result<(), Refusal> {
+    let stamp = Stamp { issued: write.issued, rid: write.rid };
+    if write.retry || state.can_order(stamp) { Ok(()) } else { Err(Refusal::ClockBehind(state.newest())) }
+}
+
+/// Checks a first attempt that is older than the key's latest blind write.
+///
+/// Normally the two were concurrent, and the attempt counts as superseded. If it is much older, or the same
+/// client issued it later, that client's clock is wrong and it must issue the write again.
+fn check_superseded(state: &KeyState, write: &Write, max_drift_ms: u64) -> Result<(), Refusal> {
+    let Some(blind) = state.watermark() else { return Ok(()) };
+    if write.retry || state.knows(&write.rid) {
+        return Ok(());
+    }
+    let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
+    let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
+    if is_much_older || was_issued_later { Err(Refusal::ClockBehind(blind.issued)) } else { Ok(()) }
+}

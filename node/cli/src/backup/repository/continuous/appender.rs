@@ -1,0 +1,461 @@
+//! Appends segments to one generation. It holds one segment, which is open, closed or sealed.
+//!
+//! Invariant (I-304): a stored cursor covers only batches that end in its segment or an earlier one. Every
+//! method may fail or be cancelled; [`Appender::recover`] then repeats an upload with the same bytes.
+
+use super::age_of;
+use super::scope::BackupScope;
+use crate::backup::format::{BackupEncoder, BackupHeader, BackupSummary, SegmentItem};
+use crate::backup::repository::{
+    KeyspaceProgress, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SavedAccess,
+    SegmentKind, encrypt,
+};
+use crate::bulk::saved::BackupPart;
+use crate::clock::now_ms;
+use crate::failure::{Failure, FailureKind};
+use crate::output;
+use anser_client::feed::FeedCursor;
+use anser_model::KeyspaceId;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::{Duration, Instant};
+
+/// The least weight of a segment, since each costs a restore one request.
+const SEGMENT_WEIGHT_MIN: u64 = 64 << 10;
+/// How long a new generation waits for a failing keyspace. One that recovers later has no new point until it
+/// has been copied again.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// The writer of one generation.
+pub(super) struct Appender {
+    repository: Repository,
+    recipients: Vec<String>,
+    /// The preamble of the newest stored segment.
+    pub stored: Preamble,
+    /// The progress including the unstored segment. Its cursors are not rounded.
+    pub progress: Progress,
+    pub header: BackupHeader,
+    /// The kind of point that each stalled keyspace lacks. The generation can become complete without it.
+    pub stalled: BTreeMap<KeyspaceId, SegmentKind>,
+    /// When each keyspace's cursor last moved within a round of its feed.
+    advanced_at: BTreeMap<KeyspaceId, Instant>,
+    /// The number of failed snapshots of a single keyspace. It selects the keyspace that is tried first, so
+    /// two generations that shared it could each keep trying the same one.
+    pub snapshot_failures: usize,
+    /// That of the round's scope.
+    saved_ms: BTreeMap<KeyspaceId, u64>,
+    /// Whether the header has the cluster's access rules.
+    has_access: bool,
+    /// Whether the next round must be stored even if it finds no change.
+    has_news: bool,
+    /// The torn and lost collections of the open segment.
+    pub summary: BackupSummary,
+    /// The kind of the following items.
+    kind: SegmentKind,
+    is_in_batch: bool,
+    open: Option<OpenSegment>,
+    closed: Option<ClosedSegment>,
+    /// The keys that were added, and the bytes that were stored, since the last point.
+    pub changes: u64,
+    bytes: u64,
+    /// The point that was stored last, until it is reported.
+    pub unreported: Option<StoredPoint>,
+    /// Whether another writer has taken the name of a segment.
+    pub is_displaced: bool,
+    /// The size at which a segment is full.
+    pub segment_bytes: usize,
+}
+
+/// A point that has reached the repository.
+pub(super) struct StoredPoint {
+    pub kind: SegmentKind,
+    pub generation: u64,
+    pub point: Point,
+    pub changes: u64,
+    pub bytes: u64,
+}
+
+struct OpenSegment {
+    encoder: BackupEncoder,
+    body: Vec<u8>,
+    keyspace: Option<usize>,
+    continues_batch: bool,
+    batches: u64,
+}
+
+struct ClosedSegment {
+    preamble: Preamble,
+    /// The plain body or, once sealed, the whole segment. Encrypting again would give other bytes.
+    content: Bytes,
+    is_sealed: bool,
+}
+
+impl OpenSegment {
+    fn new(header: &BackupHeader, continues_batch: bool) -> OpenSegment {
+        let (encoder, body) =
+            BackupEncoder::start(BackupHeader { started_at_ms: now_ms(), ..header.clone() });
+        OpenSegment { encoder, body, keyspace: None, continues_batch, batches: 0 }
+    }
+}
+
+impl Appender {
+    /// Continues after the segment `stored`.
+    pub fn new(
+        repository: &Repository,
+        recipients: &[String],
+        stored: Preamble,
+        scope: &BackupScope,
+    ) -> Appender {
+        let mut appender = Appender {
+            repository: repository.clone(),
+            recipients: recipients.to_vec(),
+            progress: stored.progress.clone(),
+            stored,
+            header: scope.header.clone(),
+            has_access: scope.access_omitted.is_none(),
+            stalled: BTreeMap::new(),
+            advanced_at: BTreeMap::new(),
+            snapshot_failures: 0,
+            saved_ms: BTreeMap::new(),
+            has_news: true,
+            summary: BackupSummary::default(),
+            kind: SegmentKind::Round,
+            is_in_batch: false,
+            open: None,
+            closed: None,
+            changes: 0,
+            bytes: 0,
+            unreported: None,
+            is_displaced: false,
+            segment_bytes: SEGMENT_BYTES,
+        };
+        appender.select(&scope.ids);
+        appender
+    }
+
+    /// The writer of the next generation.
+    pub fn successor(&self, scope: &BackupScope) -> Appender {
+        Appender::new(&self.repository, &self.recipients, self.stored.next_origin(), scope)
+    }
+
+    /// Fails if another writer has started the next generation, which restores would prefer to this one.
+    pub async fn check_newest(&mut self) -> Result<(), Failure> {
+        let next = self.stored.generation + 1;
+        if !self.repository.has(next, 1).await? {
+            return Ok(());
+        }
+        self.is_displaced = true;
+        let line = format!("another writer has started generation {next}; run only one for a repository");
+        Err(Failure::new(FailureKind::Conflict, line))
+    }
+
+    /// Whether a stored segment is missing, with a warning if so. Unless `lists` is set, it checks only the
+    /// first and the newest.
+    pub async fn is_broken(&self, lists: bool) -> Result<bool, Failure> {
+        let Preamble { generation, number, .. } = self.stored;
+        let is_whole = if lists {
+            let listed = self.repository.generation(generation).await?;
+            (1..=number).all(|segment| listed.segments.contains_key(&segment))
+        } else {
+            number == 0
+                || (self.repository.has(generation, 1).await?
+                    && self.repository.has(generation, number).await?)
+        };
+        if !is_whole {
+            output::note(&format!("warning: generation {generation} has lost a segment; starting a new one"));
+        }
+        Ok(!is_whole)
+    }
+
+    /// Finds the keyspaces that have lost their feed, or whose points are long overdue.
+    pub fn find_stalled(&mut self, scope: &BackupScope, exact_every: Duration) {
+        self.stalled = scope.feedless.iter().map(|(id, _)| (*id, SegmentKind::Round)).collect();
+        let exact = self.exact_keyspaces();
+        let newest_ms = self.progress.newest_round.map_or(0, |point| point.ended_ms);
+        for (index, known) in self.progress.keyspaces.iter().enumerate() {
+            let is_overdue = known.behind_since.is_some_and(|start| age_of(start.time_ms) >= STALL_TIMEOUT);
+            // A long copy would never end if a successor could discard it after any failure.
+            let advances = self.advanced_at.get(&known.id).is_some_and(|at| at.elapsed() < STALL_TIMEOUT);
+            if is_overdue && !advances {
+                self.stalled.insert(known.id, SegmentKind::Round);
+            } else if exact.contains(&index)
+                && let Some(point) = known.exact.or(self.progress.first_round)
+            {
+                let lag = Duration::from_millis(newest_ms.saturating_sub(point.ended_ms));
+                if lag.saturating_sub(exact_every) >= STALL_TIMEOUT {
+                    self.stalled.entry(known.id).or_insert(SegmentKind::Exact);
+                }
+            }
+        }
+    }
+
+    /// Withdraws the keyspaces that are behind in the predecessor, until they have been read again. Their
+    /// copies here may be older than their last points there, which they would replace.
+    pub fn withdraw_behind(&mut self, predecessor: &Progress) {
+        for known in &mut self.progress.keyspaces {
+            if predecessor.keyspaces.iter().any(|old| old.id == known.id && old.behind_since.is_some()) {
+                known.is_read = false;
+                known.round = None;
+                known.exact = None;
+            }
+        }
+    }
+
+    /// Keeps the cursors of these keyspaces. The others are forgotten, so a keyspace that returns is read in
+    /// full.
+    fn select(&mut self, ids: &[KeyspaceId]) {
+        let known = mem::take(&mut self.progress.keyspaces);
+        for &id in ids {
+            let new = KeyspaceProgress::new(id);
+            self.progress.keyspaces.push(known.iter().find(|known| known.id == id).cloned().unwrap_or(new));
+        }
+    }
+
+    /// Gives up an unfinished batch or exact point, and stores the complete batches of rounds.
+    pub async fn recover(&mut self) -> Result<(), Failure> {
+        if self.kind == SegmentKind::Exact || self.open.as_ref().is_some_and(|open| open.batches == 0) {
+            self.open = None;
+            self.summary = BackupSummary::default();
+        }
+        self.kind = SegmentKind::Round;
+        self.is_in_batch = false;
+        self.store().await
+    }
+
+    /// Starts a round, or resumes the unfinished one.
+    pub async fn begin_round(&mut self, scope: &BackupScope) -> Result<(), Failure> {
+        self.recover().await?;
+        self.saved_ms.clone_from(&scope.saved_ms);
+        let ids = self.progress.keyspaces.iter().map(|known| &known.id);
+        let has_access = scope.access_omitted.is_none();
+        if self.header != scope.header || ids.ne(&scope.ids) || self.has_access != has_access {
+            self.has_access = has_access;
+            self.header = scope.header.clone();
+            self.select(&scope.ids);
+            self.has_news = true;
+        }
+        if self.progress.open_round.is_none() {
+            self.progress.open_round = Some(self.start_point());
+        }
+        Ok(())
+    }
+
+    /// Starts an exact point. Only exact points may lie between it and a stored round.
+    pub fn begin_exact(&mut self) -> PointStart {
+        self.kind = SegmentKind::Exact;
+        self.start_point()
+    }
+
+    fn start_point(&mut self) -> PointStart {
+        self.changes = 0;
+        self.bytes = 0;
+        PointStart { segment: self.stored.number + 1, time_ms: now_ms() }
+    }
+
+    /// The cursor of the keyspace with this index in the header.
+    pub fn cursor(&self, keyspace: usize) -> Result<Option<FeedCursor>, Failure> {
+        let text = self.progress.keyspaces.get(keyspace).and_then(|known| known.cursor.as_deref());
+        text.map(str::parse::<FeedCursor>).transpose().map_err(Failure::usage)
+    }
+
+    /// The indexes of the keyspaces that an exact point after the last round covers.
+    pub fn snapshot_keyspaces(&self) -> Vec<usize> {
+        let mut indexes = self.exact_keyspaces();
+        indexes
+            .retain(|index| self.progress.keyspaces.get(*index).is_some_and(|it| it.behind_since.is_none()));
+        indexes
+    }
+
+    /// The indexes of the keyspaces that can have exact points. A part has none, since the commit records of
+    /// its transactions are in all parts.
+    pub fn exact_keyspaces(&self) -> Vec<usize> {
+        if self.header.part != BackupPart::ALL {
+            return Vec::new();
+        }
+        let keyspaces = self.header.keyspaces.iter().enumerate();
+        keyspaces.filter(|(_, keyspace)| keyspace.is_linearizable).map(|(index, _)| index).collect()
+    }
+
+    /// Adds an item to a batch. First stores the segment, if that is full.
+    pub async fn add(&mut self, keyspace: usize, item: SegmentItem) -> Result<(), Failure> {
+        if self.open.as_ref().is_some_and(|open| open.body.len() >= self.segment_bytes) {
+            Box::pin(self.store()).await?;
+        }
+        self.changes += u64::from(item.is_change());
+        self.encode(keyspace, item);
+        Ok(())
+    }
+
+    fn encode(&mut self, keyspace: usize, item: SegmentItem) {
+        let open = self.open.get_or_insert_with(|| OpenSegment::new(&self.header, self.is_in_batch));
+        if open.keyspace.replace(keyspace) != Some(keyspace) {
+            open.encoder.keyspace(keyspace);
+        }
+        self.is_in_batch = !matches!(item, SegmentItem::BatchEnd);
+        open.batches += u64::from(!self.is_in_batch);
+        open.body.append(&mut open.encoder.item(item));
+        self.has_news = true;
+    }
+
+    /// Completes a batch of a round and adopts its cursor, in one step.
+    pub fn end_batch(&mut self, keyspace: usize, cursor: String, is_caught_up: bool) {
+        if self.is_in_batch {
+            self.encode(keyspace, SegmentItem::BatchEnd);
+        }
+        if let Some(known) = self.progress.keyspaces.get_mut(keyspace) {
+            if !is_caught_up && known.cursor.as_ref() != Some(&cursor) {
+                self.advanced_at.insert(known.id, Instant::now());
+            }
+            known.cursor = Some(cursor);
+            known.is_read = is_caught_up;
+        }
+    }
+
+    /// Ends the round. If it has found a change, or `is_required`, it becomes a point of the keyspaces that
+    /// it has read.
+    pub async fn end_round(&mut self, is_required: bool) -> Result<(), Failure> {
+        let Some(start) = self.progress.open_round.take() else { return Ok(()) };
+        let has_caught_up = |known: &KeyspaceProgress| known.is_read && known.behind_since.is_some();
+        let is_point = self.has_news || is_required || self.progress.keyspaces.iter().any(has_caught_up);
+        let point = self.point(start, self.time_ms());
+        for known in &mut self.progress.keyspaces {
+            // A keyspace that was behind has continued an earlier round of its feed.
+            let since = known.behind_since.take().unwrap_or(start);
+            if !mem::take(&mut known.is_read) {
+                known.behind_since = Some(match self.saved_ms.get(&known.id) {
+                    // Its point in an earlier generation keeps ageing.
+                    Some(&saved_ms) if known.round.is_none() => {
+                        PointStart { segment: 0, time_ms: saved_ms.min(since.time_ms) }
+                    }
+                    _ => since,
+                });
+            } else if is_point {
+                known.round =
+                    Some(Point { first_segment: since.segment, started_ms: since.time_ms, ..point });
+            }
+        }
+        if !is_point {
+            return Ok(());
+        }
+        self.progress.first_round.get_or_insert(point);
+        self.progress.newest_round = Some(point);
+        self.store_point(point).await
+    }
+
+    /// Ends an exact point of the keyspaces with these indexes, whose cut was complete at `ended_ms`.
+    pub async fn end_exact(
+        &mut self,
+        indexes: &[usize],
+        start: PointStart,
+        ended_ms: u64,
+    ) -> Result<(), Failure> {
+        let point = self.point(start, ended_ms);
+        self.progress.first_exact.get_or_insert(point);
+        self.progress.newest_exact = Some(point);
+        for &index in indexes {
+            if let Some(known) = self.progress.keyspaces.get_mut(index) {
+                known.exact = Some(point);
+            }
+        }
+        self.store_point(point).await
+    }
+
+    /// The present time, but after that of the newest segment, even if the clock has been set back.
+    pub fn time_ms(&self) -> u64 {
+        now_ms().max(self.stored.time_ms.saturating_add(1))
+    }
+
+    fn point(&self, start: PointStart, ended_ms: u64) -> Point {
+        Point {
+            first_segment: start.segment,
+            last_segment: self.stored.number + 1,
+            started_ms: start.time_ms,
+            ended_ms,
+        }
+    }
+
+    async fn store_point(&mut self, point: Point) -> Result<(), Failure> {
+        let exact = self.exact_keyspaces();
+        let mut keyspaces = self.progress.keyspaces.iter().enumerate();
+        let is_complete = keyspaces.all(|(index, known)| match self.stalled.get(&known.id) {
+            Some(SegmentKind::Round) => true,
+            Some(SegmentKind::Exact) => known.round.is_some(),
+            None => known.round.is_some() && (known.exact.is_some() || !exact.contains(&index)),
+        });
+        if is_complete {
+            self.progress.complete_ms.get_or_insert(point.ended_ms);
+        }
+        self.has_news = false;
+        let open = self.open.take().unwrap_or_else(|| OpenSegment::new(&self.header, false));
+        self.close(open, point.ended_ms.max(self.stored.time_ms));
+        self.upload().await
+    }
+
+    /// Stores the segment, if there is one.
+    pub async fn store(&mut self) -> Result<(), Failure> {
+        if let Some(open) = self.open.take() {
+            self.close(open, self.time_ms());
+        }
+        self.upload().await
+    }
+
+    fn close(&mut self, open: OpenSegment, time_ms: u64) {
+        assert!(self.closed.is_none(), "a segment was opened before the previous one was stored");
+        let OpenSegment { encoder, mut body, continues_batch, batches, .. } = open;
+        let summary = BackupSummary { keys: encoder.keys(), ..mem::take(&mut self.summary) };
+        body.append(&mut encoder.finish(summary));
+        let weight = match self.stored.progress.first_round {
+            None => &mut self.progress.first_weight,
+            Some(_) => &mut self.progress.later_weight,
+        };
+        *weight = weight.saturating_add(SEGMENT_WEIGHT_MIN.max(body.len() as u64));
+        if self.has_access {
+            self.progress.access = Some(SavedAccess { segment: self.stored.number + 1, time_ms });
+        }
+        let mut progress = self.progress.clone();
+        for text in progress.keyspaces.iter_mut().filter_map(|known| known.cursor.as_mut()) {
+            if let Ok(cursor) = text.parse::<FeedCursor>() {
+                *text = cursor.without_key().to_string();
+            }
+        }
+        let preamble = Preamble {
+            time_ms,
+            kind: self.kind,
+            continues_batch,
+            batches,
+            progress,
+            is_encrypted: !self.recipients.is_empty(),
+            ..self.stored.successor()
+        };
+        self.closed = Some(ClosedSegment { preamble, content: body.into(), is_sealed: false });
+    }
+
+    async fn upload(&mut self) -> Result<(), Failure> {
+        let Some(ClosedSegment { preamble, content, is_sealed }) = &mut self.closed else { return Ok(()) };
+        if !*is_sealed {
+            if preamble.is_encrypted {
+                *content = Bytes::from(encrypt(content, &self.recipients).await?);
+            }
+            *content = preamble.seal(content);
+            *is_sealed = true;
+        }
+        let Preamble { generation, number, kind, .. } = *preamble;
+        if !self.repository.create(preamble, content.clone()).await? {
+            self.is_displaced = true;
+            let line = format!(
+                "another writer has created segment {number} of generation {generation}; the repository is \
+                 intact; run only one writer for it"
+            );
+            return Err(Failure::new(FailureKind::Conflict, line));
+        }
+        self.bytes += content.len() as u64;
+        if let Some(point) = preamble.progress.newest(kind).filter(|point| point.last_segment == number) {
+            self.unreported =
+                Some(StoredPoint { kind, generation, point, changes: self.changes, bytes: self.bytes });
+        }
+        self.stored = preamble.clone();
+        self.closed = None;
+        Ok(())
+    }
+}

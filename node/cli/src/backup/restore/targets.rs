@@ -1,0 +1,337 @@
+//! Prepares the keyspaces of a restore: checks the existing ones, and creates the missing ones.
+//!
+//! Invariant: nothing changes until every keyspace has passed its check.
+
+use crate::bulk::saved::SavedKeyspace;
+use crate::bulk::siblings::KeyModel;
+use crate::bulk::{collections, preflight};
+use crate::definition;
+use crate::failure::{Failure, FailureKind};
+use crate::output;
+use crate::ring_error::explain;
+use anser_client::keyspaces::{Blind, ChangeError, Keyspace, Properties, Replicas};
+use anser_client::linearizable::Mode;
+use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Most attempts to create a keyspace. Each adapts one data centre or level.
+const CREATE_ATTEMPTS_MAX: usize = 64;
+
+/// A keyspace that is ready to receive keys.
+#[derive(Clone, Debug)]
+pub(super) struct RestoreTarget {
+    pub name: KeyspaceName,
+    /// Whether this restore created it.
+    pub is_created: bool,
+    /// Whether it may hold keys, which must be read in order to replace them.
+    pub may_hold_keys: bool,
+    pub model: KeyModel,
+}
+
+/// The keys with siblings that the backups have for one keyspace.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SavedSiblings {
+    Counted(u64),
+    /// A pipe or a repository may hold some.
+    Unverified,
+}
+
+impl SavedSiblings {
+    pub fn plus(self, other: SavedSiblings) -> SavedSiblings {
+        match (self, other) {
+            (SavedSiblings::Counted(one), SavedSiblings::Counted(other)) => {
+                SavedSiblings::Counted(one + other)
+            }
+            (SavedSiblings::Unverified, _) | (_, SavedSiblings::Unverified) => SavedSiblings::Unverified,
+        }
+    }
+
+    /// The failure for a restore of these keys into a linearizable keyspace.
+    fn refusal(self, name: &KeyspaceName) -> Failure {
+        let (cause, remedy) = match self {
+            SavedSiblings::Counted(keys) => (
+                format!("{keys} keys of the backup have siblings"),
+                "resolve them and back up again, or choose an available keyspace with --keyspace and --into",
+            ),
+            SavedSiblings::Unverified => (
+                "a repository or a pipe cannot be checked for siblings".to_owned(),
+                "choose an available keyspace, or save the backup to a file, and restore that",
+            ),
+        };
+        Failure::usage(format!(
+            "keyspace {name} is linearizable and holds one value per key, but {cause}; nothing changed; {remedy}"
+        ))
+    }
+}
+
+/// Fails if one of the `typed` keyspaces, as it exists or would be created, cannot store collections.
+pub(super) async fn require_supersede(
+    client: &Client,
+    definitions: &[SavedKeyspace],
+    typed: &BTreeSet<&KeyspaceName>,
+) -> Result<(), Failure> {
+    let existing = if typed.is_empty() { Vec::new() } else { preflight::definitions(client).await? };
+    for saved in definitions.iter().filter(|saved| typed.contains(&saved.name)) {
+        let name = &saved.name;
+        let found = existing.iter().find(|known| known.name == saved.name);
+        let target = found.unwrap_or(saved);
+        if KeyModel::of(target) == KeyModel::Siblings && target.keyspace().blind != Blind::Supersede {
+            let verb = if found.is_some() { "alter" } else { "create" };
+            return Err(Failure::usage(format!(
+                "keyspace {name} would receive collections, which need blind writes that supersede; nothing \
+                 changed; run `anser keyspace {verb} {name} --blind supersede`, and alter it after the restore"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if one of the keyspaces `receiving` streams or large collections is available, or would be so.
+pub(super) async fn require_linearizable(
+    client: &Client,
+    definitions: &[SavedKeyspace],
+    receiving: &BTreeSet<&KeyspaceName>,
+) -> Result<(), Failure> {
+    if receiving.is_empty() {
+        return Ok(());
+    }
+    let existing = preflight::definitions(client).await?;
+    for saved in definitions.iter().filter(|saved| receiving.contains(&saved.name)) {
+        if !existing.iter().find(|known| known.name == saved.name).unwrap_or(saved).is_linearizable {
+            let failure = collections::needs_linearizable().and("nothing changed");
+            return Err(failure.at(format_args!("keyspace {}", saved.name)));
+        }
+    }
+    Ok(())
+}
+
+/// Prepares a keyspace for each definition, and reports the properties that differ from it.
+pub(super) async fn prepare(
+    client: &Client,
+    definitions: &[SavedKeyspace],
+    siblings: &BTreeMap<KeyspaceName, SavedSiblings>,
+    overwrite: bool,
+    level: Level,
+) -> Result<BTreeMap<KeyspaceName, RestoreTarget>, Failure> {
+    let before = preflight::definitions(client).await?;
+    let find =
+        |all: &[SavedKeyspace], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
+    for SavedKeyspace { name, is_linearizable, .. } in definitions {
+        let is_linearizable =
+            find(&before, name).map_or(*is_linearizable, |existing| existing.is_linearizable);
+        if is_linearizable && let Some(siblings) = siblings.get(name) {
+            return Err(siblings.refusal(name));
+        }
+        if !overwrite && find(&before, name).is_some() && holds_keys(client, name, level).await? {
+            let line = format!(
+                "keyspace {name} already holds keys; nothing changed; pass --overwrite to replace the keys in \
+                 the backup, or choose another keyspace with --keyspace and --into"
+            );
+            return Err(Failure::new(FailureKind::Conflict, line));
+        }
+    }
+    let mut targets = BTreeMap::new();
+    for definition in definitions {
+        let name = definition.name.clone();
+        let at = |failure: Failure| failure.at(format_args!("keyspace {name}"));
+        let is_created = match find(&before, &name) {
+            None => create(client, definition, overwrite).await.map_err(at)?,
+            Some(existing) => {
+                adopt(client, &existing, definition, level).await.map(|()| false).map_err(at)?
+            }
+        };
+        require_level(client, &name, level).await.map_err(at)?;
+        let actual =
+            find(&preflight::definitions(client).await?, &name).unwrap_or_else(|| definition.clone());
+        if let Some(differences) = differences(&actual, definition) {
+            output::note(&format!("keyspace {name} differs from the backup: {differences}"));
+        }
+        if definition.is_linearizable && !actual.is_linearizable {
+            output::note(&format!(
+                "warning: keyspace {name} is not linearizable, so it has no revisions and no conditional writes"
+            ));
+        }
+        let model = KeyModel::of(&actual);
+        targets.insert(name.clone(), RestoreTarget { name, is_created, may_hold_keys: overwrite, model });
+    }
+    Ok(targets)
+}
+
+/// Fails if the keyspace has too few replicas ever to meet `level`. The writes report other errors.
+async fn require_level(client: &Client, name: &KeyspaceName, level: Level) -> Result<(), Failure> {
+    match client.keyspace(name.as_str()).entry("any key").level(level).await {
+        Err(error) if error.kind() == ErrorKind::InvalidInput => {
+            Err(Failure::from(error).and("no key was written"))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Result<bool, Failure> {
+    let first =
+        client.keyspace(name.as_str()).scan().keys_only().all_reachable().level(level).limit(1).next().await;
+    Ok(first.transpose().map_err(|error| Failure::from(error).at(format_args!("keyspace {name}")))?.is_some())
+}
+
+/// Creates a keyspace with the closest properties that the cluster accepts. Returns false if a concurrent
+/// restore has created it, which only `overwrite` allows.
+async fn create(client: &Client, definition: &SavedKeyspace, overwrite: bool) -> Result<bool, Failure> {
+    let mut properties = definition.properties.clone();
+    let create = async |properties: &Properties| {
+        definition::create(
+            client,
+            &definition.name,
+            definition.mode(),
+            definition.is_grouped,
+            properties.clone(),
+        )
+        .await
+    };
+    let mut result = create(&properties).await;
+    for _ in 1..CREATE_ATTEMPTS_MAX {
+        match &result {
+            Err(RingError::Refused(ChangeError::KeyspaceExists(_))) if overwrite => return Ok(false),
+            Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal) => {}
+            _ => break,
+        }
+        result = create(&properties).await;
+    }
+    explain(client, result).await.map_err(|failure| failure.at("cannot create it"))?;
+    restore_feed(client, definition).await.map(|()| true)
+}
+
+/// Turns the feed on if the backup has one, unless the cluster or the certificate does not allow that. The
+/// difference is then reported.
+async fn restore_feed(client: &Client, definition: &SavedKeyspace) -> Result<(), Failure> {
+    let Some(retention_ms) = definition.feed_ms else { return Ok(()) };
+    match client.set_feed(&definition.name, Some(Duration::from_millis(retention_ms))).await {
+        Err(RingError::NotAllowed | RingError::OldMembers(_)) => Ok(()),
+        result => explain(client, result).await,
+    }
+}
+
+/// `default` cannot be created, so it takes the backup's properties if it is empty and was never altered.
+/// The properties of a linearizable keyspace were not chosen for an available one.
+async fn adopt(
+    client: &Client,
+    existing: &SavedKeyspace,
+    definition: &SavedKeyspace,
+    level: Level,
+) -> Result<(), Failure> {
+    let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
+    let mut properties = alterable(definition.properties.clone());
+    if *existing != SavedKeyspace::new(&Keyspace::first(), Mode::Available)
+        || definition.is_linearizable
+        || (properties == alterable(existing.properties.clone()) && definition.feed_ms.is_none())
+        || holds_keys(client, &existing.name, level).await?
+    {
+        return Ok(());
+    }
+    restore_feed(client, definition).await?;
+    let mut result = client.alter_keyspace(&existing.name, properties.clone()).await;
+    // Once for the read level, and once for the write level.
+    for _ in 0..2 {
+        if matches!(&result, Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal)) {
+            result = client.alter_keyspace(&existing.name, properties.clone()).await;
+        }
+    }
+    match result {
+        // Restoring the data needs no operator's certificate. The difference is reported.
+        Err(RingError::NotAllowed) => Ok(()),
+        result => explain(client, result).await,
+    }
+}
+
+/// Changes the properties that do not fit this cluster. Returns false if the refusal has another cause.
+fn adapt(properties: &mut Properties, refusal: &ChangeError) -> bool {
+    let before = properties.clone();
+    match (refusal, &mut properties.replicas) {
+        (ChangeError::UnknownDc(_), Some(Replicas::Table(counts))) => {
+            properties.replicas = counts.iter().map(|(_, count)| *count).max().map(Replicas::PerDc);
+        }
+        (ChangeError::TooFewNodes { dc, there, .. }, Some(replicas)) => {
+            let there = u8::try_from(*there).unwrap_or(u8::MAX);
+            match replicas {
+                Replicas::Table(counts) => {
+                    counts.iter_mut().filter(|(name, _)| name == dc).for_each(|(_, count)| *count = there);
+                }
+                // The default of three replicas is accepted on fewer nodes, and is reached as nodes join.
+                Replicas::PerDc(3..) if there < 3 => properties.replicas = None,
+                Replicas::PerDc(count) => *count = there,
+            }
+        }
+        (ChangeError::UnmeetableLevel { asked, .. }, _) => {
+            for level in [&mut properties.read, &mut properties.write] {
+                *level = level.map(|level| if level == *asked { Level::All } else { level });
+            }
+        }
+        _ => {}
+    }
+    *properties != before
+}
+
+/// The properties in which `actual` differs from `wanted`, if any.
+fn differences(actual: &SavedKeyspace, wanted: &SavedKeyspace) -> Option<String> {
+    let [actual, wanted] = [actual, wanted].map(|one| {
+        definition::KeyspaceSpec {
+            keyspace: one.keyspace(),
+            mode: one.mode(),
+            is_grouped: one.is_grouped,
+            feed: one.feed_ms.map(Duration::from_millis),
+        }
+        .document()
+    });
+    let text = |value: &serde_json::Value| value.to_string().replace('"', "").replace("null", "off");
+    let differences = wanted.as_object()?.iter().filter_map(|(name, wanted)| {
+        let actual = actual.get(name).filter(|actual| *actual != wanted)?;
+        Some(format!("{name} is {} instead of {}", text(actual), text(wanted)))
+    });
+    Some(differences.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_client::keyspaces::DcName;
+
+    fn dc(name: &str) -> DcName {
+        DcName::new(name).unwrap()
+    }
+
+    #[test]
+    fn replication_is_adapted_to_the_data_centres_and_their_sizes() {
+        let table = |eu| Replicas::Table(vec![(dc("eu"), eu), (dc("us"), 2)]);
+        let too_few = |there| ChangeError::TooFewNodes { dc: dc("eu"), there, asked: 5 };
+        for (replicas, refusal, expected) in [
+            (table(5), ChangeError::UnknownDc(dc("us")), Some(Replicas::PerDc(5))),
+            (table(5), too_few(4), Some(table(4))),
+            (Replicas::PerDc(5), too_few(4), Some(Replicas::PerDc(4))),
+            (Replicas::PerDc(5), too_few(1), None),
+            (Replicas::PerDc(2), too_few(1), Some(Replicas::PerDc(1))),
+        ] {
+            let mut properties = Properties { replicas: Some(replicas), ..Properties::default() };
+            assert!(adapt(&mut properties, &refusal));
+            assert_eq!(properties.replicas, expected);
+        }
+    }
+
+    #[test]
+    fn unmeetable_level_becomes_all_and_other_refusals_are_final() {
+        let levels =
+            |read| Properties { read: Some(read), write: Some(Level::Count(1)), ..Properties::default() };
+        let mut properties = levels(Level::Count(4));
+        assert!(!adapt(&mut properties, &ChangeError::TooManyKeyspaces));
+        assert!(adapt(&mut properties, &ChangeError::UnmeetableLevel { asked: Level::Count(4), there: 3 }));
+        assert_eq!(properties, levels(Level::All));
+    }
+
+    #[test]
+    fn differences_name_both_values() {
+        let wanted = Keyspace { replicas: Replicas::PerDc(5), ttl_ms: Some(60_000), ..Keyspace::first() };
+        let wanted = SavedKeyspace::new(&wanted, Mode::Available);
+        assert_eq!(differences(&wanted, &SavedKeyspace::new(&wanted.keyspace(), Mode::Available)), None);
+        let text = differences(&SavedKeyspace::new(&Keyspace::first(), Mode::Available), &wanted).unwrap();
+        assert_eq!(text, "replicas is 3 instead of 5, ttl is off instead of 1m");
+    }
+}

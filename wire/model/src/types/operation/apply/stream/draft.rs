@@ -1,0 +1,163 @@
+//! Collects the changes that one command makes to a stream.
+//!
+//! Invariant (I-262): a stream has its header, and its index names exactly its pending entries.
+
+use super::stored::StoredStream;
+use crate::types::operation::apply::Outcome;
+use crate::types::operation::apply::source::Elements;
+use crate::types::operation::collection::{ADDED_BYTES_MAX, element_bytes};
+use crate::types::operation::stream::tuple::{
+    StreamTuple, TupleName, decode_pending, decode_record, encode_consumer, encode_group, encode_header,
+    encode_pending,
+};
+use crate::types::operation::{
+    Collection, ConsumerTimes, Edit, Edits, GroupPosition, Kind, PendingEntry, Rejection, Reply,
+    STREAM_NAME_BYTES_MAX, StreamHeader, StreamId, StreamRecord, StreamRejection,
+};
+use alloc::collections::BTreeMap;
+use bytes::Bytes;
+
+/// A stream with changes. Its lookups see them.
+pub(super) struct StreamDraft<'a> {
+    pub stored: &'a StoredStream<'a>,
+    pub header: StreamHeader,
+    /// The number of entries.
+    pub length: usize,
+    /// `None` removes an element.
+    changes: BTreeMap<Bytes, Option<Bytes>>,
+    written_bytes: usize,
+}
+
+impl<'a> StreamDraft<'a> {
+    pub fn new(stored: &'a StoredStream<'a>) -> StreamDraft<'a> {
+        let StoredStream { header, length, .. } = *stored;
+        StreamDraft { stored, header, length, changes: BTreeMap::new(), written_bytes: 0 }
+    }
+
+    pub fn get(&self, name: Bytes) -> Option<StreamTuple> {
+        match self.changes.get(&name) {
+            Some(content) => Some((name, content.clone()?)),
+            None => self.stored.get(name),
+        }
+    }
+
+    /// Fails early if the writes cannot fit, which bounds the memory of an oversized command.
+    pub fn put(&mut self, (name, content): StreamTuple) -> Result<(), Rejection> {
+        Collection::check_element(Kind::Stream, &name, &content)?;
+        self.written_bytes += element_bytes(&name, &content);
+        self.changes.insert(name, Some(content));
+        if self.written_bytes > ADDED_BYTES_MAX { Err(Rejection::TooManyElements) } else { Ok(()) }
+    }
+
+    pub fn remove(&mut self, name: Bytes) {
+        self.changes.insert(name, None);
+    }
+
+    /// Removes an entry that exists.
+    pub fn remove_entry(&mut self, name: Bytes) {
+        self.remove(name);
+        self.length = self.length.saturating_sub(1);
+    }
+
+    pub fn group(&self, group: &[u8]) -> Option<GroupPosition> {
+        match decode_record(&self.get(TupleName::groups().and(group).into_bytes())?)? {
+            StreamRecord::Group { position, .. } => Some(position),
+            _ => None,
+        }
+    }
+
+    pub fn put_group(&mut self, group: &[u8], position: GroupPosition) -> Result<(), Rejection> {
+        check_name(group)?;
+        self.put(encode_group(group, position))
+    }
+
+    pub fn consumer(&self, group: &[u8], consumer: &[u8]) -> Option<ConsumerTimes> {
+        match decode_record(&self.get(TupleName::consumers(group).and(consumer).into_bytes())?)? {
+            StreamRecord::Consumer { times, .. } => Some(times),
+            _ => None,
+        }
+    }
+
+    pub fn put_consumer(
+        &mut self,
+        group: &[u8],
+        consumer: &[u8],
+        times: ConsumerTimes,
+    ) -> Result<(), Rejection> {
+        check_name(consumer)?;
+        self.put(encode_consumer(group, consumer, times))
+    }
+
+    /// Creates a consumer unless it exists. Returns whether it is new.
+    pub fn create_consumer(
+        &mut self,
+        group: &[u8],
+        consumer: &[u8],
+        seen_ms: u64,
+    ) -> Result<bool, Rejection> {
+        let is_new = self.consumer(group, consumer).is_none();
+        if is_new {
+            self.put_consumer(group, consumer, ConsumerTimes { seen_ms, active_ms: None })?;
+        }
+        Ok(is_new)
+    }
+
+    pub fn pending(&self, group: &[u8], id: StreamId) -> Option<PendingEntry> {
+        decode_pending(&self.get(TupleName::pending(group).at(id))?)
+    }
+
+    /// Writes a pending entry, which may have had another owner.
+    pub fn put_pending(&mut self, group: &[u8], pending: &PendingEntry) -> Result<(), Rejection> {
+        check_name(&pending.consumer)?;
+        self.remove_pending(group, pending.id);
+        encode_pending(group, pending).into_iter().try_for_each(|tuple| self.put(tuple))
+    }
+
+    /// Returns whether the entry was pending.
+    pub fn remove_pending(&mut self, group: &[u8], id: StreamId) -> bool {
+        let Some(pending) = self.pending(group, id) else { return false };
+        self.remove(TupleName::pending(group).at(id));
+        self.remove(TupleName::owned(group).and(&pending.consumer).at(id));
+        true
+    }
+
+    pub fn put_header(&mut self) -> Result<(), Rejection> {
+        self.put(encode_header(self.header, self.length))
+    }
+
+    pub fn finish(self, reply: impl Into<Reply>) -> Outcome {
+        Ok((reply.into(), self.into_edits(0)?))
+    }
+
+    /// The edits of those elements that differ. If a paged stream grows, `reserve_bytes` must remain free.
+    pub fn into_edits(mut self, reserve_bytes: usize) -> Result<Edits, Rejection> {
+        if self.header != self.stored.header || self.length != self.stored.length {
+            self.put_header()?;
+        }
+        let elements = self.stored.elements;
+        let mut bytes = elements.payload_bytes();
+        let mut edits = Edits::with_capacity(self.changes.len());
+        for (name, new) in self.changes {
+            let old = elements.get(&name);
+            if old == new {
+                continue;
+            }
+            let measure =
+                |content: Option<&Bytes>| content.map_or(0, |content| element_bytes(&name, content));
+            bytes = bytes.saturating_sub(measure(old.as_ref())) + measure(new.as_ref());
+            edits.push(match new {
+                Some(content) => Edit::Put { kind: Kind::Stream, name, content },
+                None => Edit::Remove { kind: Kind::Stream, name },
+            });
+        }
+        if bytes > elements.payload_bytes() && matches!(elements, Elements::Paged(_)) {
+            bytes += reserve_bytes;
+        }
+        elements.check_growth(bytes)?;
+        Ok(edits)
+    }
+}
+
+fn check_name(name: &[u8]) -> Result<(), StreamRejection> {
+    if name.len() > STREAM_NAME_BYTES_MAX { Err(StreamRejection::NameTooLong) } else { Ok(()) }
+}

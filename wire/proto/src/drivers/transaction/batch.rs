@@ -1,0 +1,77 @@
+//! Splits staged commands into requests by key, and puts their replies back in order.
+//!
+//! Invariant: a key has at most one request in flight, so its commands run in order.
+
+use super::step::Part;
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::vec;
+use alloc::vec::Vec;
+use anser_model::Key;
+use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
+
+#[derive(Debug)]
+pub(super) struct StagingBatch {
+    /// Each command with its position in `replies`. No queue is empty.
+    unsent: BTreeMap<Key, VecDeque<(usize, Command)>>,
+    /// The positions of the commands in flight, in the order of their parts.
+    awaited: VecDeque<usize>,
+    replies: Vec<Reply>,
+}
+
+/// The number of leading commands that fit one request beside a step. A single one always does.
+pub(super) fn fitting<'a>(commands: impl Iterator<Item = &'a Command>, bytes_max: usize) -> usize {
+    let mut bytes = 0;
+    let fits = |(position, command): &(usize, &Command)| {
+        bytes += command.payload_bytes();
+        bytes <= bytes_max || *position == 0
+    };
+    commands.take(COMMANDS_MAX - 1).enumerate().take_while(fits).count()
+}
+
+impl StagingBatch {
+    pub fn new(commands: Vec<(Key, Command)>) -> StagingBatch {
+        let replies = vec![Reply::Skipped; commands.len()];
+        let mut unsent: BTreeMap<Key, VecDeque<_>> = BTreeMap::new();
+        for (position, (key, command)) in commands.into_iter().enumerate() {
+            unsent.entry(key).or_default().push_back((position, command));
+        }
+        StagingBatch { unsent, awaited: VecDeque::new(), replies }
+    }
+
+    /// The keys that have unsent commands.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.unsent.keys()
+    }
+
+    pub fn is_complete(&self) -> bool {
+        assert!(self.awaited.is_empty(), "a staged command has no reply");
+        self.unsent.is_empty()
+    }
+
+    /// The next request of each of the least `width` keys.
+    pub fn next_parts(&mut self, width: usize, bytes_max: usize) -> Vec<Part> {
+        let mut parts = Vec::new();
+        for (key, queue) in self.unsent.iter_mut().take(width) {
+            let count = fitting(queue.iter().map(|(_, command)| command), bytes_max);
+            let (positions, commands): (Vec<_>, Vec<_>) = queue.drain(..count).unzip();
+            self.awaited.extend(positions);
+            parts.push(Part { key: key.clone(), commands });
+        }
+        self.unsent.retain(|_, queue| !queue.is_empty());
+        parts
+    }
+
+    /// Adds the replies of the first unanswered part.
+    pub fn add_replies(&mut self, replies: impl Iterator<Item = Reply>) {
+        for reply in replies {
+            if let Some(place) = self.awaited.pop_front().and_then(|position| self.replies.get_mut(position))
+            {
+                *place = reply;
+            }
+        }
+    }
+
+    pub fn take_replies(&mut self) -> Vec<Reply> {
+        core::mem::take(&mut self.replies)
+    }
+}

@@ -1,0 +1,3 @@
+//! The messages of data types in available keyspaces.
+
+pub mod update;
