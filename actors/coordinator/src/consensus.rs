@@ -11,8 +11,9 @@
 
 mod answer;
 mod call;
+mod damage_checks;
 mod detours;
-mod pages;
+pub(crate) mod pages;
 pub(crate) mod peek;
 mod preference;
 mod proposer;
@@ -25,7 +26,7 @@ mod target;
 mod transactions;
 
 use crate::indirect::Path;
-use crate::quorum::damage::{CopyState, DamageChecks};
+use crate::quorum::damage::CopyState;
 use crate::quorum::failure::Setback;
 use crate::quorum::operation::Cx;
 use crate::quorum::requester::Requester;
@@ -39,6 +40,7 @@ use anser_proto::objection::Objection;
 use anser_proto::{Address, Body, Refusal, Role, Tick};
 use answer::Answer;
 use call::RegisterCall;
+use damage_checks::DamageChecks;
 use pages::upkeep::Upkeep;
 use proposer::Proposer;
 use request::Validated;

@@ -1,13 +1,15 @@
-//! The coordinator state machine: admits requests, dispatches replies and timeouts to the operations in
-//! flight, and answers the requesters.
+//! The coordinator state machine: dispatches each request to the submodule that begins its operation, and
+//! each reply and timeout to the operation in flight. A put or a get begins in [`keys`].
 //!
 //! Invariant: every request is answered once, shortly before its deadline at the latest. The number of
 //! operations is bounded.
 
 mod admission;
+mod commands;
 mod copies;
 mod facts;
 mod feeds;
+mod keys;
 mod pages;
 mod peeks;
 mod probes;
@@ -16,35 +18,26 @@ mod snapshots;
 
 use crate::config::Config;
 use crate::consensus::Registers;
-use crate::consensus::request::Validated;
+use crate::consensus::pages::refuse_pages;
 use crate::pubsub::Channels;
 use crate::queries::scan::PageRequest;
 use crate::queries::snapshot::release_uncounted;
 use crate::queries::tickets::Tickets;
-use crate::quorum::get::GetOperation;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
-use crate::quorum::put::{Minters, PutOperation, ValidatedPut};
-use crate::quorum::read::{QuorumRead, Scope};
+use crate::quorum::put::minters::PutSender;
 use crate::quorum::relay::Relayed;
 use crate::quorum::requester::Requester;
 use crate::quorum::timers::{OpNumber, OpTimers, earlier};
-use crate::quorum::validate::{expiry, refuse_pages, validate_get, validate_put};
 use crate::quorum::view::{Attempt, View, split_seq};
-use crate::types::commands::{kind, read_whole};
-use crate::types::precedence::Precedence;
-use crate::types::update::{RoutedUpdate, Updates, is_slow_notice};
-use admission::{Admitted, Demand};
+use crate::types::update::{Updates, is_slow_notice};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox};
-use anser_model::state::VersionBody;
 use anser_model::types::operation::Command;
-use anser_proto::client::{ClientRequest, Failure, GetRequest, Outcome, PutRequest};
-use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::queries::pin::PinReply;
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::types::update::EarlyRead;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 
 /// Runs puts, gets, deletes, updates and scans against a quorum of replicas.
@@ -188,7 +181,7 @@ impl Coordinator {
                 requester.refuse(Refusal::FutureStep(own), &self.view, out);
             }
             (Role::Coordinator, Body::ForwardPut(request)) => {
-                self.put(requester, Minters::Own, *request, now, out)
+                self.put(requester, PutSender::Coordinator, *request, now, out)
             }
             (Role::Coordinator | Role::Replica, Body::ForwardExecute(request) | Body::Detour(request)) => {
                 self.execute(requester, *request, None, now, out);
@@ -237,7 +230,7 @@ impl Coordinator {
             return self.answer(requester, Outcome::Failed(failure), now, out);
         }
         match request {
-            ClientRequest::Put(request) => self.put(requester, Minters::Any, *request, now, out),
+            ClientRequest::Put(request) => self.put(requester, PutSender::Client, *request, now, out),
             ClientRequest::Get(request) => self.get(requester, request, now, out),
             ClientRequest::CopyKey(request) => self.copy(requester, *request, now, out),
             ClientRequest::Execute(probe) if probe.is_probe() => self.answer_probe(requester, out),
@@ -266,6 +259,7 @@ impl Coordinator {
         if is_slow_notice(from, op, &self.view) {
             return self.updates.on_slow_notice(from.node, now.tick);
         }
+        // A reply echoes the ID of its request, which names the operation and the attempt.
         let (number, attempt) = split_seq(op.seq);
         let is_own = op.generation == self.view.config.generation;
         if let Body::Replicated(ReplicaReply::Pin(PinReply::Held(held))) = &body
@@ -273,6 +267,7 @@ impl Coordinator {
         {
             return release_uncounted(from, held.token, &mut Cx { view: &mut self.view, now, out });
         }
+        // The request was sent before this actor last restarted.
         if !is_own {
             return;
         }
@@ -297,151 +292,6 @@ impl Coordinator {
         };
         let progress = operation.work.on(Input::Answer(from, attempt, body), &mut cx);
         self.apply(number, progress, now, out);
-    }
-
-    fn put(
-        &mut self,
-        requester: Requester,
-        minters: Minters,
-        request: PutRequest,
-        now: Now,
-        out: &mut Outbox,
-    ) {
-        let kind = match request.body {
-            VersionBody::Value(_) => Op::Put,
-            VersionBody::Tombstone => Op::Delete,
-        };
-        let mut requester = Requester { kind, ..requester };
-        self.view.learn_stamp(request.issued);
-        let demand = Demand {
-            keyspace: &request.keyspace,
-            level: request.level,
-            bytes: request.payload_bytes(),
-            is_in_doubt: request.retry,
-            precedence: Precedence::Ordinary,
-        };
-        let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
-        let Admitted { answer_by, keyspace_info } = admitted;
-        if keyspace_info.is_linearizable {
-            let validated = Validated::put(&mut self.view, &keyspace_info, request);
-            return self.start_call(requester, answer_by, validated, now, out);
-        }
-        let (plan, seen) = match validate_put(&mut self.view, &keyspace_info, &request) {
-            Ok(valid) => valid,
-            Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
-        };
-        requester.keyspace = Some(keyspace_info.id);
-        let me = self.view.config.me;
-        let is_fallback = keyspace_info.is_sloppy() && plan.is_fallback(&me);
-        if minters == Minters::Own && !plan.is_current_replica(&me) && !is_fallback {
-            return requester.refuse(Refusal::NotServing, &self.view, out);
-        }
-        let op = self.view.next_number();
-        let request = PutRequest { expires: expiry(&keyspace_info, &request, now.wall_ms), ..request };
-        let validated = ValidatedPut { op, answer_by, keyspace_info, request, seen, plan, minters };
-        let (put, progress) = PutOperation::start(validated, &mut Cx { view: &mut self.view, now, out });
-        self.add(op, requester, Box::new(put), progress, now, out);
-    }
-
-    fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
-        let demand = Demand {
-            keyspace: &request.keyspace,
-            level: request.level,
-            bytes: 0,
-            is_in_doubt: false,
-            precedence: Precedence::Ordinary,
-        };
-        let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
-        let Admitted { answer_by, keyspace_info } = admitted;
-        if keyspace_info.is_linearizable {
-            let validated = Validated::get(&mut self.view, &keyspace_info, request.key);
-            return self.start_call(requester, answer_by, validated, now, out);
-        }
-        self.read(requester, admitted, request, None, now, out);
-    }
-
-    /// Begins a read of an available keyspace.
-    fn read(
-        &mut self,
-        mut requester: Requester,
-        Admitted { answer_by, keyspace_info }: Admitted,
-        request: GetRequest,
-        commands: Option<Vec<Command>>,
-        now: Now,
-        out: &mut Outbox,
-    ) {
-        let plan = match validate_get(&mut self.view, &keyspace_info, &request, commands.as_deref()) {
-            Ok(plan) => plan,
-            Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
-        };
-        requester.keyspace = Some(keyspace_info.id);
-        let op = self.view.next_number();
-        let mut read =
-            QuorumRead::new(op, answer_by, keyspace_info, plan, request.key, Scope::State, now.tick);
-        if commands.iter().flatten().any(Command::is_conditional) {
-            read = read.without_fallbacks();
-        }
-        let (get, progress) = GetOperation::start(read, commands, &mut Cx { view: &mut self.view, now, out });
-        self.add(op, requester, Box::new(get), progress, now, out);
-    }
-
-    fn execute(
-        &mut self,
-        requester: Requester,
-        mut request: ExecuteRequest,
-        early_read: Option<Box<EarlyRead>>,
-        now: Now,
-        out: &mut Outbox,
-    ) {
-        let mut requester = Requester { kind: kind(&request.request), ..requester };
-        let level = if requester.kind == Op::Get { request.read_level } else { request.write_level };
-        let is_in_doubt = requester.kind != Op::Get && request.request.retry;
-        let demand = Demand {
-            keyspace: &request.keyspace,
-            level,
-            bytes: request.payload_bytes(),
-            is_in_doubt,
-            precedence: Precedence::of(&request.request),
-        };
-        let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
-        let Admitted { answer_by, keyspace_info } = admitted;
-        let from = requester.address;
-        if keyspace_info.is_linearizable {
-            let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role, now.tick);
-            return self.start_call(requester, answer_by, validated, now, out);
-        }
-        read_whole(&mut request.request.commands);
-        if request.request.commands.iter().any(Command::needs_register) || request.request.extension.is_some()
-        {
-            return self.answer(requester, Outcome::Failed(Failure::NotLinearizable), now, out);
-        }
-        let is_purge = from.role == Role::Replica && from.node == self.view.config.me;
-        if request.request.is_read() && !is_purge {
-            let ExecuteRequest { keyspace, key, request, read_level: level, .. } = request;
-            let get = GetRequest { keyspace, key, level };
-            return self.read(requester, admitted, get, Some(request.commands), now, out);
-        }
-        let mut cx = Cx { view: &mut self.view, now, out };
-        match RoutedUpdate::new(cx.view, keyspace_info, request, early_read, is_purge) {
-            Ok(update) => self.updates.start(requester, answer_by, update, &mut cx),
-            Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
-        }
-    }
-
-    /// Begins a request to a linearizable keyspace, if it is valid.
-    fn start_call(
-        &mut self,
-        requester: Requester,
-        answer_by: Tick,
-        validated: Result<Validated, Failure>,
-        now: Now,
-        out: &mut Outbox,
-    ) {
-        let mut cx = Cx { view: &mut self.view, now, out };
-        match validated {
-            Ok(request) => self.registers.start(requester, answer_by, request, &mut cx),
-            Err(failure) => requester.answer(Outcome::Failed(failure), &mut cx),
-        }
     }
 
     fn add(

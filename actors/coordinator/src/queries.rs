@@ -4,3 +4,4 @@
 pub(crate) mod scan;
 pub(crate) mod snapshot;
 pub(crate) mod tickets;
+pub(crate) mod validate;

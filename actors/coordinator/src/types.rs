@@ -7,6 +7,7 @@ pub(crate) mod commands;
 pub(crate) mod dispatcher;
 pub(crate) mod precedence;
 pub(crate) mod queue;
+pub(crate) mod read;
 pub(crate) mod table;
 pub(crate) mod tracker;
 pub(crate) mod update;

@@ -4,16 +4,19 @@
 //! log, memtables and SSTables. It is a sans-I/O state machine: time, messages and disk results arrive as
 //! events, and leave as effects.
 //!
-//! [`Replica`] only dispatches events to four parts. Each part has private state and borrows the shard core.
-//! A module imports only modules below it:
+//! [`Replica`] only dispatches events. Each part has private state and borrows the shard core. A module
+//! imports only modules below it:
 //!
 //! ```text
 //! replica         dispatches events, replies (by `OpTag`) and the shard's notices
 //! transfer        rebuild, holes, rebalancing, anti-entropy repair and hinted handoff: fetches from peers
 //! tombstone_gc    finds tombstones and erases them from all replicas
-//! request         reads and writes of keys, page scans, Merkle tree queries, stored hints, pins, feeds
-//! recovery        startup; lost log records; corrupt and unreadable SSTables
-//! shard           the core: storage engine, commit log, ring assignment, replica status, GC fence, pins
+//! request         dispatches requests; looks up keys, and reads pages of keys
+//! recovery        startup
+//! types, consensus, feed, queries, damage
+//!                 the features: updates; registers; change feeds; scans and snapshots; corruption
+//! quorum          a put and a get: admission, minting, merging and reading; hints; Merkle tree nodes
+//! shard           the shared state: storage engine, commit log, ring assignment, replica status, GC fence
 //! config, ids, requester, span
 //! ```
 //!

@@ -1,40 +1,42 @@
-//! Serves requests from coordinators and other replicas.
+//! Dispatches the requests of coordinators and other replicas to the core and to the features.
 //!
-//! A request for a key passes [`admission`], has its key looked up (waiting in [`fetches`] if a block must be
-//! read), and is executed by [`execution`], by [`update`] if it has typed commands, or by [`register`] in a
-//! linearizable keyspace. If the state is in a value table, the request is first attempted on its head.
-//!
-//! Other replicas also read pages of keys ([`scans`]) and Merkle
-//! tree nodes ([`merkle_nodes`]), and quorum scans list keys ([`listing`]). Writes accepted as a fallback
-//! node are tracked in [`hints`].
-//!
-//! Snapshots create and read [`pins`]. While they hold a keyspace, its writes wait in [`held`].
-//! Change feeds send [`polls`], and read [`changes`] with listings and [`lookups`].
+//! A request for one key is admitted, has its key's state [looked up](lookup), and is then applied. A request
+//! for many keys is a [`page`], which [`scans`] reads for transfers, queries and feeds alike.
 
+mod lookup;
 mod page;
-mod routing;
 mod scans;
 
-use crate::consensus;
-use crate::damage::holes::on_corruption;
-use crate::feed::lookups::BatchedLookups;
+use crate::consensus::{self, RegisterStep};
+use crate::feed::changes::ChangeFilter;
+use crate::feed::lookups::{BatchedLookups, LookupRequest, LookupTarget};
 use crate::feed::polls::ShardPolls;
 use crate::queries::held::HeldOperations;
+use crate::queries::pins;
+use crate::quorum::execution::erase;
 use crate::quorum::fetches::Fetches;
-pub(crate) use crate::quorum::hints::Hints;
+use crate::quorum::hints::Hints;
+use crate::quorum::merkle_nodes;
+use crate::quorum::mint::is_outdated;
 use crate::quorum::operation::OperationError;
-pub(crate) use crate::quorum::operation::{KeyAction, KeyOperation};
+use crate::quorum::operation::{KeyAction, KeyOperation};
 use crate::quorum::peer_reads::PeerReads;
-use crate::quorum::{admission, merkle_nodes};
 use crate::requester::Requester;
-use crate::shard::{Shard, ShardNotice, StoredState};
+use crate::shard::{Shard, StoredState};
+use crate::types::UpdateStep;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
-use anser_machine::{Count, Damage, FetchId, Now, Outbox, PinEnd};
+use anser_machine::{Damage, FetchId, Now, Outbox, PinEnd};
+use anser_model::merkle::TreeId;
+use anser_proto::Role;
 use anser_proto::consensus::register::RegisterAction;
-use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Body, Envelope, Refusal, Role};
-use anser_storage::{Lookup, PendingLookup, StoreKey, Stored};
+use anser_proto::feed::changes::{ChangeListing, ListChanges, LookUpChanges};
+use anser_proto::queries::pin::{PinAction, PinReply};
+use anser_proto::queries::range::KeyBounds;
+use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
+use anser_storage::StoreKey;
 use bytes::Bytes;
+pub(crate) use lookup::prefetch;
 pub(crate) use page::partition_end;
 use page::{PageFilter, PageRequest};
 pub(crate) use scans::Scans;
@@ -56,71 +58,6 @@ pub(crate) struct ShardRequests {
     held: HeldOperations,
     peer_reads: PeerReads,
     lookups: BatchedLookups,
-}
-
-/// The outcome of one step of a key lookup.
-enum LookupStep {
-    /// The entry of the key. If it is a head, the search continues to the complete state.
-    Found(StoredState, Option<PendingLookup>),
-    NeedsBlock(PendingLookup),
-    /// An SSTable was corrupt. If the loss was recorded, a new lookup avoids the damage.
-    Corrupt {
-        is_recorded: bool,
-    },
-}
-
-impl LookupStep {
-    fn new(shard: &mut Shard, lookup: Lookup, out: &mut Outbox) -> LookupStep {
-        let stored = match lookup {
-            Lookup::Memory { state, lsn, fingerprint } => StoredState {
-                entry: Some(Stored::State(state)),
-                lsn: Some(lsn),
-                fingerprint: Some(fingerprint),
-            },
-            Lookup::Table { state } => StoredState::flushed(Stored::State(state)),
-            Lookup::Absent => StoredState::default(),
-            Lookup::Fetch(search) => {
-                // A head is a state whose values are in a value table. Many operations need no more, such as
-                // a digest read or an overwrite, and so save the second read.
-                let Some(head) = search.head().cloned() else { return LookupStep::NeedsBlock(search) };
-                return LookupStep::Found(StoredState::flushed(Stored::Head(head)), Some(search));
-            }
-            Lookup::Corrupt(damage) => {
-                return LookupStep::Corrupt { is_recorded: on_corruption(shard, &[damage], out) };
-            }
-        };
-        LookupStep::Found(stored, None)
-    }
-}
-
-/// The outcome of an attempt to execute an operation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[must_use]
-enum Execution {
-    /// The operation was applied or refused.
-    Finished,
-    /// Nothing happened, since the head does not suffice.
-    NeedsValues,
-}
-
-/// Warms the CPU cache for the key lookups of a batch of messages.
-pub(crate) fn prefetch(shard: &Shard, messages: &[Envelope]) {
-    let Some(ring) = &shard.assignment else { return };
-    let mut words = Vec::with_capacity(messages.len());
-    for message in messages {
-        if let Body::Replicate(
-            ReplicaRequest::ReadState { place, key, .. }
-            | ReplicaRequest::StoreState { place, key, .. }
-            | ReplicaRequest::MintRemote { place, key, .. }
-            | ReplicaRequest::MintVersion { place, key, .. },
-        ) = &message.body
-        {
-            words.push(ring.first_word(place.keyspace, key));
-        } else if let Body::Replicate(ReplicaRequest::Register(request)) = &message.body {
-            words.push(ring.first_word(request.place.keyspace, &request.key));
-        }
-    }
-    shard.engine.prefetch(&words);
 }
 
 impl ShardRequests {
@@ -226,95 +163,7 @@ impl ShardRequests {
         if HeldOperations::must_wait(shard, &operation) {
             return self.held.push(shard, operation, out);
         }
-        let Some(ring) = &shard.assignment else { return };
-        let key = ring.store_key(operation.place.partition, operation.place.keyspace, &operation.key);
-        // Earlier operations on this key wait for a block. A write that overtook them would make the state in
-        // that block outdated, so this operation queues behind them.
-        if self.fetches.is_pending(&key) {
-            self.fetches.enqueue(shard, key, operation, out);
-            return;
-        }
-        let lookup = shard.engine.lookup(&key, out);
-        let search = match LookupStep::new(shard, lookup, out) {
-            LookupStep::Found(mut stored, rest) => {
-                match self.execute(shard, now, &operation, &key, &mut stored, out) {
-                    Execution::Finished => return,
-                    Execution::NeedsValues => rest,
-                }
-            }
-            LookupStep::NeedsBlock(search) => Some(search),
-            // The key may now lie in a hole, so admission must decide again.
-            LookupStep::Corrupt { is_recorded: true } => return self.submit(shard, now, operation, out),
-            LookupStep::Corrupt { is_recorded: false } => {
-                return shard.refuse(&operation.requester, Refusal::DiskFailed, out);
-            }
-        };
-        // The queue refuses the operation if too many are pending. The block is then not needed.
-        if let Some(search) = search
-            && self.fetches.enqueue(shard, key, operation, out)
-        {
-            self.fetches.read_block(shard, search, out);
-        }
-    }
-
-    /// Whether an operation may run now; refuses it if not. Repeated after a wait, since the ring may change.
-    fn admit(&self, shard: &Shard, now: Now, operation: &KeyOperation, out: &mut Outbox) -> bool {
-        !operation.requester.has_expired(now)
-            && admission::admit_operation(shard, &self.hints, operation)
-                .and_then(|()| admission::admit_adoption(&self.peer_reads, operation))
-                .inspect_err(|refusal| shard.refuse(&operation.requester, *refusal, out))
-                .is_ok()
-    }
-
-    /// Executes an admitted operation, and updates `stored` to the resulting state.
-    fn execute(
-        &mut self,
-        shard: &mut Shard,
-        now: Now,
-        operation: &KeyOperation,
-        key: &StoreKey,
-        stored: &mut StoredState,
-        out: &mut Outbox,
-    ) -> Execution {
-        let KeyOperation { requester, action, .. } = operation;
-        let old_lsn = stored.lsn;
-        let is_head = matches!(stored.entry, Some(Stored::Head(_)));
-        let result = operation.execute(shard, now, key, stored, out);
-        // A new log position means that the operation has changed the key.
-        if let Some(lsn) = stored.lsn
-            && stored.lsn != old_lsn
-        {
-            let tree = operation.tree();
-            if shard.assignment.as_ref().is_some_and(|ring| ring.is_hinted(tree.keyspace, tree.partition)) {
-                // A handoff that began before this write may have missed it, and must not drop the tree.
-                self.hints.on_write(tree, lsn, matches!(action, KeyAction::Mint(_) | KeyAction::Update(_)));
-            }
-            if requester.from == requester.to {
-                // A transfer merges by requests to its own shard, and counts the keys that were stale.
-                shard.notify(ShardNotice::KeyRepaired(requester.op));
-            }
-        }
-        match result {
-            Ok(()) if is_head => out.count(Count::ValueReadAvoided),
-            Ok(()) => {}
-            Err(OperationError::NeedsValues) => return Execution::NeedsValues,
-            Err(OperationError::Refused(refusal)) => requester.refuse(refusal, requester.ring_version, out),
-            Err(OperationError::CorruptState) => {
-                // A state with a log position is in a memtable. A hole can hide only a part of an SSTable.
-                if stored.lsn.is_some() {
-                    shard.stop(Refusal::DiskFailed, out);
-                } else if let Some(damage) = shard.engine.damage_at(key) {
-                    let _ = on_corruption(shard, &[damage], out);
-                }
-                shard.refuse(requester, Refusal::DiskFailed, out);
-            }
-            Err(OperationError::DuplicateInstance) => {
-                // The shard has met one of its dots that it never minted. Further mints could repeat a dot.
-                shard.stop(Refusal::NotServing, out);
-                shard.refuse(requester, Refusal::NotServing, out);
-            }
-        }
-        Execution::Finished
+        self.look_up(shard, now, operation, out);
     }
 
     /// The damage, should the block that a lookup or scan reads with `ticket` be bad.
@@ -354,39 +203,7 @@ impl ShardRequests {
                 false => self.scans_of(ticket).on_fetched(shard, now, ticket, blocks, out),
             };
         };
-        let key = search.key().clone();
-        let mut lookup = match blocks.into_iter().next() {
-            Some(block) if self.fetches.has_write(&key) => shard.engine.resume_for_write(search, block, out),
-            Some(block) => shard.engine.resume(search, block, out),
-            // The block was compacted away, or is now part of a hole. The search starts over.
-            None => shard.engine.again(&search, out),
-        };
-        let (mut stored, rest) = loop {
-            lookup = match LookupStep::new(shard, lookup, out) {
-                LookupStep::Found(stored, rest) => break (stored, rest),
-                LookupStep::NeedsBlock(search) => return self.fetches.read_block(shard, search, out),
-                // Each repetition avoids one more of the key's few blocks.
-                LookupStep::Corrupt { is_recorded: true } => shard.engine.lookup(&key, out),
-                LookupStep::Corrupt { is_recorded: false } => return self.fetches.fail(shard, &key, out),
-            };
-        };
-        let mut operations = self.fetches.dequeue(shard, &key);
-        // A hold may have begun during the read, and its keyspace must not change.
-        self.held.take_writes(shard, &mut operations, out);
-        // The ring may have changed too, or a hole opened. Each operation that is still admitted updates
-        // `stored`, so the next one builds on its result without another lookup.
-        let finishes = |operation: &KeyOperation| {
-            !self.admit(shard, now, operation, out)
-                || self.execute(shard, now, operation, &key, &mut stored, out) == Execution::Finished
-        };
-        // The operations behind one that needs the values wait with it, which keeps their order.
-        let waiting: Vec<KeyOperation> = operations.into_iter().skip_while(finishes).collect();
-        if let Some(search) = rest
-            && !waiting.is_empty()
-        {
-            self.fetches.requeue(shard, key, waiting);
-            self.fetches.read_block(shard, search, out);
-        }
+        self.resume_lookup(shard, now, search, blocks, out);
     }
 
     /// Refuses the requests that waited for a block that cannot be read.
@@ -410,5 +227,159 @@ impl ShardRequests {
             .chain(self.polls.abort())
             .chain(self.lookups.abort())
             .chain(self.held.take().into_iter().map(|operation| operation.requester))
+    }
+}
+
+/// Applies an operation to the stored state of its key, and replies.
+fn apply(
+    operation: &KeyOperation,
+    shard: &mut Shard,
+    now: Now,
+    key: &StoreKey,
+    stored: &mut StoredState,
+    out: &mut Outbox,
+) -> Result<(), OperationError> {
+    match &operation.action {
+        KeyAction::Read(want) => operation.read(shard, now, *want, stored, out),
+        KeyAction::MintRemote { write, is_unread: true } if is_outdated(stored, write)? => {
+            operation.read(shard, now, ReadMode::Stamp, stored, out)
+        }
+        KeyAction::Mint(write) | KeyAction::MintRemote { write, .. } => {
+            operation.mint(shard, now, write, key, stored, out)
+        }
+        KeyAction::Adopt(adopt) => {
+            operation.store(shard, now, &adopt.state, key, stored, out)?;
+            operation.return_minted(shard, stored, out)
+        }
+        KeyAction::Store(sent) => {
+            operation.store(shard, now, sent, key, stored, out)?;
+            operation.acknowledge(shard, stored, out);
+            Ok(())
+        }
+        KeyAction::Erase(dead) => {
+            erase(shard, now, dead, key, stored, out)?;
+            operation.acknowledge(shard, stored, out);
+            Ok(())
+        }
+        KeyAction::Register(request) => {
+            RegisterStep { shard, operation, key, stored, out }.execute(now, request)
+        }
+        KeyAction::Update(request) => {
+            UpdateStep { shard, requester: &operation.requester, key, stored, out }.execute(now, request)
+        }
+    }
+}
+
+// Scans, snapshots and change feeds each go to the reader whose limits apply to them.
+impl ShardRequests {
+    fn list(&mut self, shard: &mut Shard, now: Now, request: PageRequest, out: &mut Outbox) {
+        if request.is_foreground() {
+            self.listings.throttle.on_foreground_request(now.tick);
+            self.ranges.on_request(shard, now, request, out);
+        } else {
+            self.listings.on_request(shard, now, request, out);
+        }
+    }
+
+    fn on_pin_request(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        requester: Requester,
+        action: PinAction,
+        out: &mut Outbox,
+    ) {
+        if let Err(refusal) = pins::admit(shard, &requester) {
+            return shard.refuse(&requester, refusal, out);
+        }
+        // The timer may be late. The writes that it frees must not wait for a new hold too.
+        if shard.pins.due_at().is_some_and(|at| at <= now.tick) {
+            shard.expire_pins(now, out);
+            self.release_held(shard, now, out);
+        }
+        let status = |exists| if exists { PinReply::Kept } else { PinReply::Gone };
+        let reply = match action {
+            PinAction::CountShards => {
+                PinReply::Shards(u16::try_from(shard.config.shards).unwrap_or(u16::MAX))
+            }
+            // Nobody would resume this hold. A duplicate is not answered with the existing pin, since a
+            // restarted coordinator may reuse the ID for a later cut.
+            PinAction::Hold(_) if requester.has_expired(now) || shard.pins.has_pin_for(&requester) => return,
+            PinAction::Hold(keyspaces) => {
+                match pins::hold(shard, &self.hints, now, &requester, &keyspaces, out) {
+                    Ok(reply) => reply,
+                    Err(refusal) => return shard.refuse(&requester, refusal, out),
+                }
+            }
+            PinAction::Resume(token) => status(shard.resume(token)),
+            PinAction::Renew(token) => status(shard.pins.renew(now, token)),
+            PinAction::Release(token) => {
+                shard.end_pin(token, PinEnd::Released, out);
+                PinReply::Gone
+            }
+            PinAction::List(token, range) => {
+                return self.list(shard, now, PageRequest::pinned(requester, token, *range), out);
+            }
+            PinAction::ReadPages { token, keyspace, keys } => {
+                let target = LookupTarget::Pages { token, keyspace, keys };
+                return self.lookups.on_request(shard, LookupRequest { requester, target }, out);
+            }
+        };
+        requester.reply(ReplicaReply::Pin(reply), out);
+    }
+
+    fn list_changes(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        requester: Requester,
+        request: ListChanges,
+        out: &mut Outbox,
+    ) {
+        let ListChanges { list, bounds, checkpoint, is_full, pin } = request;
+        if pin.is_some()
+            && let Err(refusal) = pins::admit(shard, &requester)
+        {
+            return shard.refuse(&requester, refusal, out);
+        }
+        let tree = TreeId { partition: list.keys.partition, keyspace: list.keys.keyspace };
+        let omits_through = if is_full { None } else { shard.continuous_after(tree, checkpoint.as_ref()) };
+        if let Some(token) = pin
+            && !is_full
+            && omits_through.is_none()
+        {
+            if let Err(unreadable) = pins::admit_read(shard, token, tree) {
+                return unreadable.answer(shard, &requester, out);
+            }
+            // The changes of a snapshot are read only from continuous replicas.
+            let owner = shard.owner(tree);
+            let listing = ChangeListing { entries: Vec::new(), next: None, owner, is_continuous: false };
+            return requester.reply(ReplicaReply::Changes(Box::new(listing)), out);
+        }
+        let bounds = bounds.map(|bounds| KeyBounds { is_reverse: false, is_foreground: false, ..bounds });
+        let changes = Some(ChangeFilter { tree, checkpoint, omits_through });
+        let request = PageRequest { pin, changes, ..PageRequest::listing(requester, list, bounds) };
+        let scans = if request.omits_unchanged() { &mut self.changes } else { &mut self.listings };
+        scans.on_request(shard, now, request, out);
+    }
+
+    fn look_up_changes(
+        &mut self,
+        shard: &mut Shard,
+        requester: Requester,
+        request: Box<LookUpChanges>,
+        out: &mut Outbox,
+    ) {
+        if request.pin.is_some()
+            && let Err(refusal) = pins::admit(shard, &requester)
+        {
+            return shard.refuse(&requester, refusal, out);
+        }
+        shard.follow_gc_generation(&requester.from.node, request.gc_generation, out);
+        self.lookups.on_request(
+            shard,
+            LookupRequest { requester, target: LookupTarget::Changes(request) },
+            out,
+        );
     }
 }

@@ -347,7 +347,8 @@ impl Shard {
     ) {
         assert!(!self.pins.holds_key(key), "a key of a held keyspace must not change");
         self.tombstones.update(key, state.dead_from_ms(), state.has_value());
-        // The caller has decoded the old state, so its fingerprint can be computed.
+        // The Merkle tree exchanges the key's old fingerprint for its new one. The caller has decoded the old
+        // state, so its fingerprint can be computed.
         let compute = || stored.entry.as_ref()?.fingerprint(key.as_bytes()).ok();
         let old_fingerprint = stored.fingerprint.or_else(compute).unwrap_or(Fingerprint::NONE);
         let replaces =
@@ -357,6 +358,7 @@ impl Shard {
             self.waiters.notify(key, stored, state, out);
         }
         let record::Encoded { bytes, state } = record::encode(key, encoded, replaces);
+        // The state is in the memtable at once. Replies that depend on it wait until this position is synced.
         let lsn = self.log.append(bytes, out);
         self.engine.insert(key, state.clone(), fingerprint, lsn, replaces);
         self.flush_if_due(out);

@@ -23,7 +23,8 @@ mod scan;
 mod walk;
 
 use crate::ids::OpTag;
-use crate::request::{Hints, Scans};
+use crate::quorum::hints::Hints;
+use crate::request::Scans;
 use crate::requester::{Requester, ShardResponse};
 use crate::shard::fence::Fence;
 use crate::shard::tombstones::is_dead;

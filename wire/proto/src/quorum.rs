@@ -10,6 +10,7 @@ pub mod gossip;
 pub mod join;
 pub(crate) mod key_location;
 pub(crate) mod key_set;
+pub mod majority;
 pub mod relay;
 pub(crate) mod shown_version;
 pub mod sync;

@@ -1,5 +1,9 @@
 //! Sloppy quorum: assigns fallback nodes to the unreachable replicas of one operation. Sends nothing itself.
 //!
+//! A fallback node is a member that follows the replicas in the preference list. It stores a write as a
+//! *hint*, which the replica fetches when it returns. An *excluded* replica is a long-dead member whose data
+//! other nodes are taking over.
+//!
 //! Invariant: each fallback node substitutes for one replica in its own data centre. Only as many are used as
 //! the consistency level requires, because each stores a hint that must be handed off later.
 

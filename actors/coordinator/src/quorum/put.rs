@@ -1,19 +1,28 @@
 //! The state machine of one put or delete.
 //!
-//! One replica mints the version ([`mint`]), or a fallback node if no replica answers. The minter's
-//! coordinator then replicates the key state by a [`QuorumWrite`]. [`outcome`] builds the reply.
-//! A `Set` may instead have a [`remote`] replica mint, and is then replicated from here.
+//! 1. **Mint.** One replica, the *minter*, gives the write its dot and stores it, which supersedes the
+//!    versions that the client has seen. [`minters`] ranks the candidates, and [`mint`] tracks the attempts.
+//!    If the minter is another node, the put is forwarded to its coordinator, which runs all three steps.
+//! 2. **Replicate.** A [`QuorumWrite`] sends the key's whole state to the other replicas, and waits for W
+//!    acknowledgements.
+//! 3. **Reply.** [`outcome`] builds the context for the client's next write, or the failure.
+//!
+//! One replica mints first, because a dot is the next number of a counter that only that replica holds. It
+//! replies twice: at once with `Minted` and the state, and with `Durable` after its log sync.
+//!
+//! A silent minter is replaced by the next one, and at last by a fallback node. Two nodes may thus mint one
+//! write. Its request ID then joins both dots into one version.
 
 mod mint;
+pub(crate) mod minters;
 mod outcome;
-mod remote;
 
 use crate::config::MARGIN_US_MAX;
 use crate::quorum::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
 use crate::quorum::route::{KeyspaceInfo, Plan};
 use crate::quorum::timers::OpNumber;
-use crate::quorum::view::Attempt;
+use crate::quorum::view::{Attempt, RequestHeader, View};
 use crate::quorum::write::{QuorumWrite, WriteOrigin};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -22,42 +31,25 @@ use anser_model::state::{Supersedes, Write};
 use anser_model::{KeyspaceId, NodeId};
 use anser_proto::client::{ClientReply, Failure, Outcome, PutRequest};
 use anser_proto::replace::EXPIRES_NEVER;
-use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Refusal, Tick};
 use mint::{MintStep, Minting};
-use remote::RemoteMint;
-pub(crate) use remote::RemoteMinter;
-
-/// The nodes that may mint a put.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Minters {
-    /// Any replica, for a client's request.
-    Any,
-    /// Any replica, and this node first, for a put that stands for a command. No client retries such a put,
-    /// or needs a context for it.
-    OwnFirst,
-    /// The same, but the key's executor first, and then the other replicas in the order of executors.
-    ExecutorFirst(NodeId),
-    /// The same, but the first attempt is a [`remote`] mint.
-    Remote(RemoteMinter),
-    /// Only this node, for a put that another coordinator forwarded.
-    Own,
-}
+use minters::{MintOrder, MintRequest, Minters};
 
 /// A put in flight.
 #[derive(Debug)]
-pub(crate) struct PutOperation {
+pub(crate) struct PutOperation<M> {
     answer_by: Tick,
     keyspace: KeyspaceId,
     request: PutRequest,
+    /// The versions that the write supersedes.
     seen: Supersedes,
-    minters: Minters,
+    pub minters: M,
     minting: Minting,
-    remote: Option<Box<RemoteMint>>,
     /// The most acknowledgements that a remote coordinator reported.
     remote_acks: u32,
     /// Begins once the local replica has minted.
-    write: QuorumWrite,
+    pub write: QuorumWrite,
     times: Option<WriteTimes>,
 }
 
@@ -69,13 +61,12 @@ pub(crate) struct ValidatedPut {
     pub request: PutRequest,
     pub seen: Supersedes,
     pub plan: Plan,
-    pub minters: Minters,
 }
 
-impl PutOperation {
+impl<M: Minters> PutOperation<M> {
     /// Starts minting, unless the live nodes cannot meet the consistency level.
-    pub fn start(validated: ValidatedPut, cx: &mut Cx<'_>) -> (PutOperation, Progress) {
-        let ValidatedPut { op, answer_by, keyspace_info, request, seen, plan, minters } = validated;
+    pub fn start(validated: ValidatedPut, minters: M, cx: &mut Cx<'_>) -> (Self, Progress) {
+        let ValidatedPut { op, answer_by, keyspace_info, request, seen, plan } = validated;
         let source = WriteOrigin::Put { rid: request.rid, issued: request.issued, is_retry: request.retry };
         let mut put = PutOperation {
             answer_by,
@@ -85,21 +76,21 @@ impl PutOperation {
             seen,
             minters,
             minting: Minting::new(Vec::new(), answer_by.since_us(cx.now.tick)),
-            remote: None,
             remote_acks: 0,
             times: None,
         };
+        // Before any node has minted, a failure is definite, so the client may safely try elsewhere.
         if !put.write.can_begin(cx.view) {
             let unavailable = cx.view.unavailable(put.write.plan());
             return (put, Progress::Failed(unavailable));
         }
-        put.minting.reroute(put.minters(cx.view), cx.now.tick);
+        put.minting.reroute(put.mint_order(cx.view), cx.now.tick);
         let progress = put.advance(cx);
         (put, progress)
     }
 }
 
-impl OpMachine for PutOperation {
+impl<M: Minters> OpMachine for PutOperation<M> {
     fn wakes_at(&self) -> Tick {
         match self.is_minted() {
             true => self.write.wakes_at(),
@@ -111,11 +102,6 @@ impl OpMachine for PutOperation {
         let is_minting = !self.is_minted();
         self.note_time(&input, cx);
         let progress = match input {
-            Input::Answer(from, attempt, body)
-                if self.remote.as_ref().is_some_and(|remote| remote.is_answered_by(from.node, attempt)) =>
-            {
-                return self.on_remote_answer(from, body, cx);
-            }
             Input::Answer(from, attempt, Body::ForwardPutReply(reply)) => {
                 return self.on_forwarded(from.node, attempt, reply, cx);
             }
@@ -125,9 +111,11 @@ impl OpMachine for PutOperation {
             Input::Answer(from, attempt, Body::Replicated(ReplicaReply::Minted { state, gc_generation }))
                 if is_minting && from.node == cx.view.config.me && self.minting.has(from.node, attempt) =>
             {
-                self.begin_write(attempt, state, gc_generation, cx)
+                // The replica is still syncing the state. Replication runs beside that sync.
+                self.write.begin(state, gc_generation, cx)
             }
             Input::Timeout if is_minting => return self.on_minting_timeout(cx),
+            // A dead minter is not awaited until its patience has run out.
             Input::Deaths if is_minting && self.minting.waits_for(|node| cx.view.is_dead(node)) => {
                 return self.advance(cx);
             }
@@ -142,8 +130,9 @@ impl OpMachine for PutOperation {
     }
 }
 
-impl PutOperation {
-    fn is_minted(&self) -> bool {
+impl<M: Minters> PutOperation<M> {
+    /// Whether the local replica has the minted state, so that replication has begun.
+    pub fn is_minted(&self) -> bool {
         self.write.state().is_some()
     }
 
@@ -172,7 +161,7 @@ impl PutOperation {
     /// Restarts replication if the new ring record changed the key's epoch.
     fn on_ring(&mut self, cx: &mut Cx<'_>) -> Progress {
         match self.write.reroute(cx.view) {
-            Ok(true) => self.minting.reroute(self.minters(cx.view), cx.now.tick),
+            Ok(true) => self.minting.reroute(self.mint_order(cx.view), cx.now.tick),
             Ok(false) => return Progress::Wait,
             Err(failure) => return Progress::Failed(self.failure_or(failure)),
         }
@@ -190,6 +179,7 @@ impl PutOperation {
         self.advance(cx)
     }
 
+    /// Handles the reply of a coordinator to which the put was forwarded. A success is final.
     fn on_forwarded(
         &mut self,
         node: NodeId,
@@ -226,7 +216,7 @@ impl PutOperation {
     }
 
     /// Handles a mint attempt that failed or has an unknown outcome.
-    fn on_not_minted(
+    pub fn on_not_minted(
         &mut self,
         node: NodeId,
         attempt: Attempt,
@@ -239,12 +229,14 @@ impl PutOperation {
         self.advance(cx)
     }
 
+    /// The replicas and the fallback nodes that may mint, each in the order to try.
+    fn mint_order(&self, view: &View) -> MintOrder {
+        self.minters.order(&self.write, self.request.rid, view)
+    }
+
     /// Asks the next minter, or waits or fails if there is none.
-    fn advance(&mut self, cx: &mut Cx<'_>) -> Progress {
-        if let Some(remote) = &mut self.remote
-            && remote.is_unread
-        {
-            remote.is_stalled = true;
+    pub fn advance(&mut self, cx: &mut Cx<'_>) -> Progress {
+        if !self.minters.may_move_on() {
             return Progress::Wait;
         }
         // Another minter could not answer in time, and the outcome is already *unknown*.
@@ -265,6 +257,27 @@ impl PutOperation {
         }
     }
 
+    fn ask_minter(&mut self, node: NodeId, cx: &mut Cx<'_>) {
+        // A minter that is told of an earlier attempt first looks for its version.
+        let retry = self.request.retry || self.minting.may_have_minted();
+        let header = self.write.next_header();
+        self.minting.asked(node, header.attempt, cx.now.tick);
+        let is_local = node == cx.view.config.me;
+        if !is_local && (retry || !self.minters.asks_replica_of(node)) {
+            // Explicit, so that the other coordinator cannot apply a different default.
+            let level = Some(self.write.plan().level);
+            let request = PutRequest { retry, level, ..self.request.clone() };
+            return cx.view.forward(node, header, Body::ForwardPut(Box::new(request)), cx.out);
+        }
+        self.times = Some(WriteTimes { asked: cx.now.tick, minted: None, synced: None });
+        let mint = MintRequest {
+            place: self.write.place(cx.view),
+            key: self.request.key.clone(),
+            write: self.write_to_mint(retry),
+        };
+        self.minters.ask_replica(node, header, mint, cx);
+    }
+
     fn write_to_mint(&self, retry: bool) -> Box<Write> {
         Box::new(Write {
             rid: self.request.rid,
@@ -277,27 +290,11 @@ impl PutOperation {
         })
     }
 
-    fn ask_minter(&mut self, node: NodeId, cx: &mut Cx<'_>) {
-        let retry = self.request.retry || self.minting.may_have_minted();
+    /// Replaces all attempts with one at the local replica, whose request the caller sends with this header.
+    pub fn move_to_local_replica(&mut self, cx: &Cx<'_>) -> RequestHeader {
         let header = self.write.next_header();
-        self.minting.asked(node, header.attempt, cx.now.tick);
-        if node == cx.view.config.me {
-            self.times = Some(WriteTimes { asked: cx.now.tick, minted: None, synced: None });
-            let write = self.write_to_mint(retry);
-            let place = self.write.place(cx.view);
-            let key = self.request.key.clone();
-            cx.view.ask(node, header, ReplicaRequest::MintVersion { place, key, write }, cx.out);
-        } else if let Minters::Remote(minter) = self.minters
-            && node == minter.executor
-            && self.remote.is_none()
-            && !retry
-        {
-            self.ask_remote(minter, header, cx);
-        } else {
-            // Explicit, so that the other coordinator cannot apply a different default.
-            let level = Some(self.write.plan().level);
-            let request = PutRequest { retry, level, ..self.request.clone() };
-            cx.view.forward(node, header, Body::ForwardPut(Box::new(request)), cx.out);
-        }
+        self.minting.abandon();
+        self.minting.asked(cx.view.config.me, header.attempt, cx.now.tick);
+        header
     }
 }

@@ -1,7 +1,10 @@
 //! The state machine of one quorum read, which gets and updates share.
 //!
-//! A slow replica triggers a hedged read, and one that refuses is replaced. If too few replicas remain, a
-//! sloppy quorum asks fallback nodes ([`sloppy`]).
+//! 1. It asks the R best replicas: the first for the key's state, and the others for a *digest*, its hash.
+//! 2. A slow replica triggers a *hedged read* of a further one, and one that refuses is replaced. If too few
+//!    replicas remain, a sloppy quorum asks fallback nodes ([`sloppy`]).
+//! 3. A replica whose digest differs is asked for its state. [`answers`] decides when R replicas count.
+//! 4. [`finish`] merges the states, and sends the result to the stale replicas, which is *read repair*.
 //!
 //! Invariant: [`ReadAnswers`] ensures I-8, and the receipt counts only replicas that answered (I-11).
 
@@ -13,8 +16,9 @@ mod repair;
 mod requests;
 pub(crate) mod selection;
 mod sloppy;
+mod spares;
 
-use crate::config::{HEDGE_FREE_PARTS, HEDGE_US_MIN, RESTARTS_MAX, retry_delay_us};
+use crate::config::{HEDGE_FREE_PARTS, RESTARTS_MAX, retry_delay_us};
 use crate::quorum::failure::{ReplicaRefusal, classify_refusal, count_u32, unmeetable};
 use crate::quorum::fallbacks::FallbackNodes;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
@@ -23,7 +27,6 @@ use crate::quorum::timers::{OpNumber, earlier, take_due};
 use crate::quorum::view::{Attempt, RequestHeader, View};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use anser_machine::Count;
 use anser_model::ring::DcName;
 use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, Requirement};
 use anser_proto::client::Failure;
@@ -39,7 +42,7 @@ use selection::{arrange_from, candidates, probe_target};
 /// The information that a read must obtain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// The merged state.
+    /// The merged state, as a get needs it.
     State,
     /// The merged state, unless all replicas that answer have the same one as the local replica.
     Difference,
@@ -130,6 +133,10 @@ impl QuorumRead {
     /// Includes a replica in the first requests.
     pub fn starting_with(self, first: Option<NodeId>) -> QuorumRead {
         QuorumRead { first, ..self }
+    }
+
+    pub fn op(&self) -> OpNumber {
+        self.op
     }
 
     pub fn keyspace(&self) -> KeyspaceId {
@@ -404,54 +411,6 @@ impl QuorumRead {
         self.answers.remove(&node);
         self.replace(cx);
         self.judge(cx)
-    }
-
-    /// Asks the next live candidate, if any.
-    fn replace(&mut self, cx: &mut Cx<'_>) {
-        let rest = self.candidates.get(self.next..).unwrap_or(&[]);
-        let Some(at) = rest.iter().position(|node| !cx.view.is_dead(node)) else {
-            self.next = self.candidates.len();
-            return;
-        };
-        let Some(node) = rest.get(at).copied() else { return };
-        self.next += at + 1;
-        let now = cx.now.tick;
-        // A replica that is late with the full state may never send it.
-        let late =
-            |node: &NodeId, sent: Tick| now.since_us(sent) >= cx.view.latency.p95_us(node).max(HEDGE_US_MIN);
-        let full = self.answers.has_full() || self.requests.expects_full(late);
-        self.ask(node, if full { ReadMode::Digest } else { ReadMode::Full }, cx);
-        self.expect(cx);
-    }
-
-    /// Sends a hedged read, if the budget allows it or the deadline is near.
-    fn hedge(&mut self, cx: &mut Cx<'_>) {
-        let now = cx.now.tick;
-        if self.next >= self.candidates.len() || self.repair.is_some() {
-            return;
-        }
-        // Without the budget, hedges would multiply the load just when all replicas are slow.
-        if now < self.hedge_free_at && !cx.view.hedges.spend() {
-            self.hedge_at = Some(self.hedge_free_at);
-            return;
-        }
-        let silent: Vec<(NodeId, Tick)> = self.requests.waiting().collect();
-        self.replace(cx);
-        cx.out.count(Count::ExtraRequest { hedge: true });
-        // A replica that never answers gives no sample, and would otherwise remain the first choice.
-        for (node, sent) in silent {
-            cx.view.latency.sample(node, now.since_us(sent));
-        }
-    }
-
-    /// Schedules the hedged read for the pending replicas' p95 latency, or `hedge_free_at` if that is
-    /// earlier.
-    fn expect(&mut self, cx: &Cx<'_>) {
-        let now = cx.now.tick;
-        let more = self.next < self.candidates.len();
-        let wait_us = self.requests.p95_us(&cx.view.latency).max(HEDGE_US_MIN);
-        let latest = self.hedge_free_at.max(now.plus_us(HEDGE_US_MIN));
-        self.hedge_at = more.then(|| now.plus_us(wait_us).min(latest));
     }
 
     /// Fails the read if the consistency level cannot be met, even with retries and fallback nodes.

@@ -1,5 +1,7 @@
 //! Tracks the replication of one key state: acknowledgements, retries and reloads. Sends nothing itself.
 //!
+//! A *reload* reads the state again from the local replica, after tombstone GC has outdated the one in hand.
+//!
 //! Invariant (I-10, I-11): only a replica's own acknowledgement counts, and only a durable one unless the
 //! keyspace's durability is `interval`.
 

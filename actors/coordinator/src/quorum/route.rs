@@ -1,6 +1,10 @@
 //! Routing: the replicas and quorum of each keyspace, partition and consistency level, cached until the ring
 //! changes.
 //!
+//! A key hashes to a partition, and the ring record lists that partition's replicas. A [`Plan`] is Dynamo's
+//! *preference list*: those replicas, followed by the fallback nodes, with the replies that the level needs.
+//! Its *epoch* is the last ring version that changed those replicas. Every request to a replica carries it.
+//!
 //! Invariant: during a move, reads and writes must meet their level in both the current and the next replica
 //! set.
 
@@ -11,8 +15,7 @@ use alloc::vec::Vec;
 use anser_model::level::{ReplicaSite, UnsatisfiableLevel};
 use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, Requirement, RingVersion};
-use anser_proto::consensus::register::majority_dc;
-use anser_proto::queries::snapshot::{Pin, PinQuorum, PinnedSet};
+use anser_proto::quorum::majority::majority_dc;
 
 /// Most distinct quorums that partitions share. Small clusters have few, which then stay in the CPU cache.
 const SHARED_QUORUMS_MAX: usize = 128;
@@ -253,22 +256,26 @@ impl Ring {
         Some((strict, Plan { partition, quorum: Arc::new(quorum) }))
     }
 
-    /// The route to a partition's pins. It follows the ring at their cut, and has no epoch that could end.
-    pub fn pinned_plan(&self, partition: PartitionId, pins: &PinQuorum) -> Plan {
-        let replica =
-            |pin: Pin| RoutedReplica { node: pin.node, local: self.is_local(&pin.node), is_incoming: false };
-        // A majority does not depend on data centres.
-        let site = |pin: &Pin| ReplicaSite { node: pin.node, dc: self.dc.clone() };
-        let need = |set: &PinnedSet| {
-            Requirement::of_set(&set.pins.iter().map(site).collect::<Vec<_>>(), set.majority())
-        };
+    /// A route to nodes that the caller has chosen. It has no epoch that could end.
+    pub fn fixed_plan(
+        &self,
+        partition: PartitionId,
+        nodes: impl Iterator<Item = NodeId>,
+        need: Requirement,
+    ) -> Plan {
+        let replica = |node| RoutedReplica { node, local: self.is_local(&node), is_incoming: false };
         let quorum = Quorum {
             epoch: RingVersion::default(),
-            replicas: pins.pins().into_iter().map(replica).collect(),
-            need: Ok(Requirement::of_all(pins.sets.iter().map(need).collect())),
+            replicas: nodes.map(replica).collect(),
+            need: Ok(need),
             ..Quorum::nowhere(self.record.ring_version, Level::Quorum)
         };
         Plan { partition, quorum: Arc::new(quorum) }
+    }
+
+    /// The coordinator's data centre.
+    pub fn local_dc(&self) -> &DcName {
+        &self.dc
     }
 
     /// Whether a node is a member in the coordinator's data centre.
@@ -315,6 +322,7 @@ impl Quorum {
         level: Level,
     ) -> Quorum {
         let sets: Vec<Vec<ReplicaSite>> = record.replica_sets(profile, partition).collect();
+        // There is a second set while a replica moves. A node that only this set has is incoming.
         let mut replicas: Vec<RoutedReplica> = Vec::new();
         for (nth, site) in
             sets.iter().enumerate().flat_map(|(nth, set)| set.iter().map(move |site| (nth, site)))

@@ -1,8 +1,16 @@
 //! The quorum write: sends a key state from the local replica to the others, until the consistency level is
 //! met. Puts and updates share it.
 //!
-//! In a sloppy quorum, fallback nodes substitute for unreachable replicas. Other data centres receive the
-//! state through [`relays`]. [`outcome`] decides when the write has ended.
+//! 1. [`QuorumWrite::begin`] sends the state to all live replicas. Other data centres get it through
+//!    [`relays`].
+//! 2. After each acknowledgement, [`outcome`] decides whether the level is met. The remaining replicas are
+//!    not awaited.
+//! 3. In a sloppy quorum, [`outcome`] sends the state to a fallback node for each replica that the level
+//!    needs, and that is dead, refuses or stays silent.
+//!
+//! The rest of this file handles two rare events. A ring change gives the key a new *epoch*, which voids all
+//! acknowledgements. A run of tombstone GC starts a new *GC generation*, and replicas then refuse the states
+//! that were read before it. The write *reloads* its state from the local replica in that case.
 //!
 //! Invariant (I-43): after a change of the epoch or the GC generation it resends the state, and never creates
 //! another one.
@@ -67,6 +75,7 @@ pub(crate) struct QuorumWrite {
     fallbacks: FallbackNodes,
     /// When silent replicas start to count as unreachable. `None` before the write begins, and later.
     fallback_at: Option<Tick>,
+    /// False once `fallback_at` has passed.
     awaits_silent: bool,
 }
 
@@ -105,6 +114,10 @@ impl QuorumWrite {
 
     pub fn plan(&self) -> &Plan {
         &self.plan
+    }
+
+    pub fn key(&self) -> &Key {
+        &self.key
     }
 
     pub fn is_sloppy(&self) -> bool {

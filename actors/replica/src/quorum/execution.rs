@@ -1,4 +1,6 @@
-//! Executes one admitted operation on a key whose stored state has been looked up.
+//! Mints, stores, reads or erases a key whose stored state has been looked up.
+//!
+//! A put mints on one replica, and stores the resulting state on the others. A get reads.
 //!
 //! Invariant: acknowledgements and read results wait for the log sync that covers them. Only coordinators of
 //! keyspaces with durability `interval` are answered from memory, with [`ReplicaReply::InMemory`] for writes.
@@ -8,14 +10,13 @@
 
 use super::footprint;
 use super::merge::merge;
-use super::mint::{is_outdated, mint};
-use super::operation::{KeyAction, KeyOperation, OperationError, complete, decode_metadata, encoded};
-use crate::consensus::RegisterStep;
+use super::mint::mint;
+use super::operation::{KeyOperation, OperationError, complete, decode_metadata, encoded};
 use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::{is_covered, is_dead};
 use crate::shard::{Shard, StoredState};
-use crate::types::UpdateStep;
 use anser_machine::{Count, Now, Outbox};
+use anser_model::state::Write;
 use anser_model::{KeyState, VersionBody};
 use anser_proto::replicate::{ReadMode, ReplicaReply};
 use anser_proto::{Refusal, Role};
@@ -23,62 +24,55 @@ use anser_storage::StoreKey;
 use bytes::Bytes;
 
 impl KeyOperation {
-    /// Applies the operation to `stored`, and replies.
-    pub(crate) fn execute(
+    /// Adds a write to the key's state as a new version, unless the state knows it from an earlier attempt.
+    pub fn mint(
         &self,
         shard: &mut Shard,
         now: Now,
+        write: &Write,
         key: &StoreKey,
         stored: &mut StoredState,
         out: &mut Outbox,
     ) -> Result<(), OperationError> {
-        let gc_generation = shard.gc_generation();
-        match &self.action {
-            KeyAction::MintRemote { write, is_unread: true } if is_outdated(stored, write)? => {
-                return self.read(shard, now, ReadMode::Stamp, stored, out);
-            }
-            KeyAction::Mint(write) | KeyAction::MintRemote { write, .. } => {
-                shard.check_capacity(|| write.body == VersionBody::Tombstone)?;
-                match mint(shard, now, stored, write)? {
-                    Some(state) => shard.append(key, &state, &state.encode(), stored, out),
-                    None => out.count(Count::RetryKnown),
-                }
-            }
-            KeyAction::Store(sent) => self.store(shard, now, sent, key, stored, out)?,
-            KeyAction::Adopt(adopt) => self.store(shard, now, &adopt.state, key, stored, out)?,
-            // A purge needs memory like any write. It skips `check_capacity`, to work on a full disk too.
-            KeyAction::Erase(_) if shard.are_memtables_full() || !shard.log.budget.admits(0) => {
-                return Err(Refusal::Busy.into());
-            }
-            KeyAction::Erase(dead) => erase(shard, now, dead, key, stored, out)?,
-            KeyAction::Register(request) => {
-                return RegisterStep { shard, operation: self, key, stored, out }.execute(now, request);
-            }
-            KeyAction::Update(request) => {
-                return UpdateStep { shard, requester: &self.requester, key, stored, out }
-                    .execute(now, request);
-            }
-            KeyAction::Read(want) => return self.read(shard, now, *want, stored, out),
+        shard.check_capacity(|| write.body == VersionBody::Tombstone)?;
+        match mint(shard, now, stored, write)? {
+            Some(state) => shard.append(key, &state, &state.encode(), stored, out),
+            None => out.count(Count::RetryKnown),
         }
-        if matches!(self.action, KeyAction::Mint(_) | KeyAction::MintRemote { .. } | KeyAction::Adopt(_)) {
-            let minted = ReplicaReply::Minted { state: encoded(shard, stored)?, gc_generation };
-            if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
-                shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
-                return Ok(());
-            }
-            // Sent before the sync, so that replication runs in parallel with it.
-            self.requester.reply(minted, out);
+        self.return_minted(shard, stored, out)
+    }
+
+    /// Returns the key's whole state for the coordinator to replicate, and acknowledges it separately.
+    pub fn return_minted(
+        &self,
+        shard: &mut Shard,
+        stored: &StoredState,
+        out: &mut Outbox,
+    ) -> Result<(), OperationError> {
+        let minted =
+            ReplicaReply::Minted { state: encoded(shard, stored)?, gc_generation: shard.gc_generation() };
+        if stored.has_cells() && !shard.log.is_durable(stored.lsn) {
+            shard.log.reply_when_synced(&self.requester, minted, stored.lsn, out);
+            return Ok(());
         }
+        // Sent before the sync, so that replication runs in parallel with it.
+        self.requester.reply(minted, out);
+        self.acknowledge(shard, stored, out);
+        Ok(())
+    }
+
+    /// Acknowledges a write. Even one that has changed nothing waits for the sync of the state that covers
+    /// it.
+    pub fn acknowledge(&self, shard: &mut Shard, stored: &StoredState, out: &mut Outbox) {
         if self.is_answered_from_memory(shard) && !shard.log.is_durable(stored.lsn) {
             self.requester.reply(ReplicaReply::InMemory, out);
         } else {
             shard.log.reply_when_synced(&self.requester, ReplicaReply::Durable, stored.lsn, out);
         }
-        Ok(())
     }
 
-    /// Merges a state from another replica.
-    fn store(
+    /// Merges a state from another replica. Replication, read repair, handoff and anti-entropy all end here.
+    pub fn store(
         &self,
         shard: &mut Shard,
         now: Now,
@@ -107,7 +101,8 @@ impl KeyOperation {
         }
     }
 
-    fn read(
+    /// Returns the key's state, its digest or its newest stamp.
+    pub fn read(
         &self,
         shard: &mut Shard,
         now: Now,
@@ -158,7 +153,7 @@ impl KeyOperation {
 
 /// Replaces a key with the empty state, once tombstone GC has made `dead` durable on all replicas and fenced
 /// off older states. A key that was written since keeps its whole state.
-fn erase(
+pub(crate) fn erase(
     shard: &mut Shard,
     now: Now,
     dead: &Bytes,
@@ -166,6 +161,10 @@ fn erase(
     stored: &mut StoredState,
     out: &mut Outbox,
 ) -> Result<(), OperationError> {
+    // A purge needs memory like any write. It skips `check_capacity`, to work on a full disk too.
+    if shard.are_memtables_full() || !shard.log.budget.admits(0) {
+        return Err(Refusal::Busy.into());
+    }
     let dead = KeyState::decode(dead).map_err(|_| Refusal::NotAllowed)?;
     let state = decode_metadata(stored)?;
     if state != KeyState::default() && is_covered(&state, &dead) {

@@ -4,12 +4,14 @@
 //! streams guarantee this without 0-RTT, and every resend is marked as a retry.
 
 use crate::quorum::key_location::KeyLocation;
+use crate::quorum::shown_version::ShownVersion;
 use alloc::vec::Vec;
-use anser_model::ring::DcName;
 use anser_model::state::register::{Ballot, ProposalId, Request, Verdict};
-use anser_model::types::operation::Reply;
+use anser_model::types::operation::{Entry, Reply};
 use anser_model::types::pages::{PageRef, Pages};
-use anser_model::{GcGeneration, Key, KeyspaceName, Level, RingVersion};
+use anser_model::{
+    Dot, DotAuthor, GcGeneration, Hlc, InstanceId, Key, KeyspaceName, Level, NodeId, RingVersion,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -219,28 +221,17 @@ impl RegisterReply {
     }
 }
 
-/// The data centre with a majority of a key's replicas, given that of each replica. Its proposers rank first,
-/// since they decide without the WAN.
-pub fn majority_dc<'a>(dcs: &[&'a DcName]) -> Option<&'a DcName> {
-    let replicas_in = |dc: &DcName| dcs.iter().filter(|other| **other == dc).count();
-    dcs.iter().copied().find(|dc| replicas_in(dc) > dcs.len() / 2)
-}
-
 pub(crate) fn replies_bytes(replies: &[Reply]) -> usize {
     size_of_val(replies) + replies.iter().map(Reply::payload_bytes).sum::<usize>()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn majority_needs_more_than_half_of_the_replicas() {
-        let table = [("", None), ("a", Some("a")), ("abb", Some("b")), ("aabb", None), ("aabbc", None)];
-        for (letters, expected) in table {
-            let dcs: Vec<DcName> = letters.chars().map(|dc| DcName::new(dc.to_string()).unwrap()).collect();
-            let dcs: Vec<&DcName> = dcs.iter().collect();
-            assert_eq!(majority_dc(&dcs).map(DcName::as_str), expected, "{letters}");
-        }
+/// A linearizable value as gets and scans return it. Its dot has a zero author, and the revision as counter.
+impl From<Entry> for ShownVersion {
+    fn from(entry: Entry) -> ShownVersion {
+        let Entry { value, revision, expires_at_ms } = entry;
+        let value = value.render();
+        let actor = DotAuthor { node: NodeId([0; 16]), life: InstanceId(0) };
+        let dot = Dot { actor, counter: revision.0 };
+        ShownVersion { value, dot, written_at_ms: Hlc(revision.0).ms(), expires_at_ms }
     }
 }

@@ -12,6 +12,5 @@ mod tests;
 
 pub use choice::{
     Acknowledgement, COPY_TIMEOUT, HomeQuery, QUERY_INTERVAL, SiteChange, SiteChoice, SitePolicy,
-    covers_local_reads,
 };
 pub use request::{NodeHealth, SiteCandidate, SiteRequest, SiteUse, is_local};

@@ -3,8 +3,8 @@
 //! Both need [`crate::Capability::SiteReturn`] at the receiver. Only a [`RelayedCatchUp`] needs it in the
 //! whole cluster.
 
-use anser_model::ring::DcName;
-use anser_model::{Key, KeyspaceName, RingVersion};
+use anser_model::ring::{DcName, Record};
+use anser_model::{Key, KeyspaceName, Level, NodeId, PartitionId, RingVersion};
 use serde::{Deserialize, Serialize};
 
 /// The most repairs that a node runs at once to catch up. A repair of equal trees takes a round trip, and
@@ -49,4 +49,14 @@ pub struct CopyRequest {
     pub key: Key,
     /// The data centre to read from.
     pub from: DcName,
+}
+
+/// Whether every read at `local_quorum` in `home` includes one of the `nodes`. False for a home without
+/// replicas.
+pub fn covers_local_reads(nodes: &[NodeId], keyspace: &KeyspaceName, home: &DcName, record: &Record) -> bool {
+    let Some(keyspace) = record.keyspace(keyspace) else { return false };
+    (0..record.partitions).all(|partition| {
+        let replicas = record.placement.sites(&keyspace.replicas, PartitionId(partition));
+        Level::LocalQuorum.need(&replicas, home).is_ok_and(|need| need.met_by(nodes))
+    })
 }

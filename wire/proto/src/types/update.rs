@@ -166,7 +166,7 @@ fn anonymous(commands: Vec<Command>) -> Request {
 /// The sort key of a key's replicas as executors: the lowest live one executes. Only the replicas of the
 /// sender's data centre compete if [`stays_local`] holds.
 ///
-/// Not by [majority](crate::consensus::register::majority_dc), since all releases must choose the same
+/// Not by [majority](crate::quorum::majority::majority_dc), since all releases must choose the same
 /// executor (I-49).
 pub fn executor_rank(key: &Key) -> impl Fn(&NodeId) -> (u64, NodeId) + use<> {
     proposer_rank(key)

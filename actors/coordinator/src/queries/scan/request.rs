@@ -1,8 +1,8 @@
 //! The four requests for a page, in the one form that the page's state machine runs.
 
 use super::form::ScanForm;
+use crate::queries::validate::{validate_pins, validate_scan};
 use crate::quorum::route::{KeyspaceInfo, Plan};
-use crate::quorum::validate::{validate_pins, validate_scan};
 use crate::quorum::view::View;
 use alloc::boxed::Box;
 use anser_model::group::prefix_end;

@@ -1,17 +1,18 @@
-//! Chooses the node that mints a write, and tracks the attempts. Sends nothing itself.
+//! Tracks the attempts to mint a write, and decides when to ask the next node. Sends nothing itself.
 //!
+//! A second minter is safe, because replicas recognize both versions as one write by its request ID.
 //! A fallback node mints if no replica answers, but not if the replicas are overloaded or full.
 //!
 //! Invariant (I-7): an attempt counts as possibly applied from when it is sent until a reply proves
 //! otherwise.
 
+use super::minters::MintOrder;
 use crate::config::{MINT_ATTEMPTS_MAX, MINT_PATIENCE_MS_MIN, MINT_PATIENCE_PARTS, retry_delay_us};
 use crate::quorum::failure::Setback;
-use crate::quorum::route::{FallbackNode, Plan};
 use crate::quorum::timers::take_due;
-use crate::quorum::view::{Attempt, View};
+use crate::quorum::view::Attempt;
 use alloc::vec::Vec;
-use anser_model::{Level, NodeId, RequestId, minter_order};
+use anser_model::NodeId;
 use anser_proto::Tick;
 use anser_proto::client::Failure;
 
@@ -54,6 +55,7 @@ pub(crate) struct Minting {
     /// Index in `order` of the next node to ask.
     next: usize,
     attempts: Vec<MintAttempt>,
+    /// How long one attempt is awaited before the next node is asked too.
     patience_us: u64,
     /// When to stop waiting for the latest attempt.
     move_on_at: Option<Tick>,
@@ -61,36 +63,9 @@ pub(crate) struct Minting {
     again_at: Option<Tick>,
     pauses: u8,
     needs_backoff: bool,
+    /// Whether a minter has refused the write for a reason that holds at every node.
     is_final: bool,
     failure: Option<Failure>,
-}
-
-/// The nodes that may mint, in the order to try.
-#[derive(Debug, Default)]
-pub(crate) struct MintOrder {
-    pub replicas: Vec<NodeId>,
-    pub fallbacks: Vec<NodeId>,
-}
-
-/// The live replicas in the order to try, local data centre first; and the fallback nodes, this node first.
-pub(crate) fn minters(view: &View, plan: &Plan, rid: RequestId, is_sloppy: bool) -> MintOrder {
-    // A coordinator in another data centre would apply a local level to its own replicas.
-    let near_only = match plan.level {
-        Level::LocalOne | Level::LocalQuorum => true,
-        Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum => false,
-    };
-    let replicas =
-        plan.replicas.iter().filter(|replica| !replica.is_incoming && (replica.local || !near_only));
-    let nodes: Vec<NodeId> =
-        replicas.map(|replica| replica.node).filter(|node| !view.is_dead(node)).collect();
-    let mut order = minter_order(rid, &nodes);
-    order.sort_by_key(|node| (view.peer_state(node), !plan.is_local(node)));
-    let is_near =
-        |fallback: &&FallbackNode| !near_only || fallback.replicas.iter().any(|near| plan.is_local(near));
-    let fallbacks = plan.fallbacks.iter().filter(|fallback| is_sloppy && !view.is_dead(&fallback.node));
-    let mut fallbacks: Vec<NodeId> = fallbacks.filter(is_near).map(|fallback| fallback.node).collect();
-    fallbacks.sort_by_key(|node| (*node != view.config.me, view.peer_state(node)));
-    MintOrder { replicas: order, fallbacks }
 }
 
 impl Minting {
@@ -111,6 +86,7 @@ impl Minting {
         }
     }
 
+    /// Decides the next action, after an attempt has failed or has been silent for too long.
     pub fn next(&mut self, is_dead: impl Fn(&NodeId) -> bool) -> MintStep {
         let may_retry = self.attempts.len() < MINT_ATTEMPTS_MAX && !self.is_final;
         let needs_backoff = core::mem::take(&mut self.needs_backoff);
@@ -118,6 +94,7 @@ impl Minting {
             return MintStep::Pause;
         }
         let replicas = self.order.len() - self.fallbacks;
+        // Fallback nodes would only hide an overload, and their hints would add to it later.
         let last = if self.is_overloaded() { replicas } else { self.order.len() };
         while may_retry
             && self.next < last
@@ -131,6 +108,7 @@ impl Minting {
         if self.attempts.iter().any(|attempt| attempt.status == MintStatus::Waiting) {
             MintStep::Wait
         } else if may_retry && self.may_have_minted() {
+            // Giving up now would leave the outcome unknown, whereas a retry may still settle it.
             MintStep::Pause
         } else {
             MintStep::GiveUp
@@ -228,9 +206,6 @@ impl Minting {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
-    use crate::quorum::route::RoutedReplica;
-    use anser_model::ring::DcName;
 
     const A: NodeId = NodeId([1; 16]);
     const B: NodeId = NodeId([2; 16]);
@@ -244,22 +219,6 @@ mod tests {
         let MintStep::Ask(first) = minting.next(alive) else { panic!("no minter was asked") };
         minting.asked(first, Attempt(1), Tick(0));
         minting
-    }
-
-    #[test]
-    fn local_replicas_mint_first_and_alone_for_local_levels() {
-        let view = View::new(Config::new(NodeId([9; 16]), DcName::new("dc1").unwrap(), 1, 1));
-        let node = |n: u8| NodeId([n; 16]);
-        let replica = |n| RoutedReplica { node: node(n), local: n % 2 == 0, is_incoming: false };
-        let replicas: Vec<RoutedReplica> = (1..=6).map(replica).collect();
-        for seq in 0..50 {
-            let plan = |level| Plan::of_replicas(level, replicas.clone(), Vec::new());
-            let order = |level| minters(&view, &plan(level), RequestId { writer: 1, seq }, true).replicas;
-            let local = order(Level::LocalQuorum);
-            assert!(local.len() == 3 && local.iter().all(|near| near.0[0] % 2 == 0), "{local:?}");
-            let all = order(Level::Quorum);
-            assert_eq!((all.len(), &all[..3]), (6, &local[..]));
-        }
     }
 
     #[test]

@@ -2,21 +2,19 @@
 //!
 //! Invariant (I-7): a put is *failed* only if no attempt may have minted.
 
-use super::mint::{MintOrder, minters};
-use super::{Minters, PutOperation, RemoteMinter};
+use super::PutOperation;
+use super::minters::{Minters, PutSender};
 use crate::quorum::failure::is_definite_for_retries;
 use crate::quorum::operation::Progress;
 use crate::quorum::view::View;
 use alloc::string::String;
-use alloc::vec::Vec;
 use anser_model::state::Supersedes;
 use anser_model::{KeyState, Token};
 use anser_proto::client::{Failure, Outcome, PutReply};
-use anser_proto::types::update::executor_rank;
 
-impl PutOperation {
+impl<M: Minters> PutOperation<M> {
     /// Ends the put if its quorum write has ended.
-    pub(super) fn after_write(&self, progress: Progress<()>, view: &mut View) -> Progress {
+    pub fn after_write(&self, progress: Progress<()>, view: &mut View) -> Progress {
         progress.and_then(|()| match self.context(view) {
             Some(context) => {
                 Progress::Done(Outcome::Put(PutReply { context, receipt: self.write.receipt() }))
@@ -25,8 +23,9 @@ impl PutOperation {
         })
     }
 
+    /// The token with which the client's next write supersedes this one.
     fn context(&self, view: &mut View) -> Option<String> {
-        if self.minters == Minters::OwnFirst || self.seen == Supersedes::Ordered {
+        if self.minters.sender().is_none() || self.seen == Supersedes::Ordered {
             return Some(String::new());
         }
         let state = KeyState::decode_without_values(self.write.state()?).ok()?;
@@ -46,38 +45,11 @@ impl PutOperation {
         let open = self.is_minted() || self.minting.may_have_minted();
         // A large state loads slowly, so the forwarding coordinator often tries a second minter. It tracks
         // the earlier attempts itself, and can report a definite refusal only if each minter reports one.
-        let is_forwarded_refusal = self.minters == Minters::Own && failure == Failure::TooManySiblings;
+        let is_forwarded = self.minters.sender() == Some(PutSender::Coordinator);
+        let is_forwarded_refusal = is_forwarded && failure == Failure::TooManySiblings;
         if open || (self.request.retry && !is_definite_for_retries(&failure) && !is_forwarded_refusal) {
             return self.write.unknown_with(self.remote_acks);
         }
         failure
-    }
-
-    /// The replicas and the fallback nodes that may mint, each in the order to try.
-    pub(super) fn minters(&self, view: &View) -> MintOrder {
-        let me = view.config.me;
-        let plan = self.write.plan();
-        let is_sloppy = self.write.is_sloppy();
-        match self.minters {
-            Minters::Any => minters(view, plan, self.request.rid, is_sloppy),
-            Minters::OwnFirst => {
-                let mut order = minters(view, plan, self.request.rid, is_sloppy);
-                order.replicas.sort_by_key(|node| *node != me);
-                order
-            }
-            Minters::ExecutorFirst(executor) | Minters::Remote(RemoteMinter { executor, .. }) => {
-                let mut order = minters(view, plan, self.request.rid, is_sloppy);
-                let rank = executor_rank(&self.request.key);
-                order.replicas.sort_by_key(|node| (*node != executor, view.peer_state(node), rank(node)));
-                order
-            }
-            Minters::Own if plan.is_current_replica(&me) => {
-                MintOrder { replicas: alloc::vec![me], fallbacks: Vec::new() }
-            }
-            Minters::Own if is_sloppy && plan.is_fallback(&me) => {
-                MintOrder { replicas: Vec::new(), fallbacks: alloc::vec![me] }
-            }
-            Minters::Own => MintOrder::default(),
-        }
     }
 }

@@ -67,6 +67,7 @@ impl QuorumRead {
     /// Merges the answers and repairs stale replicas. A strict read replies only once the result is durable.
     pub(super) fn finish(&mut self, cx: &mut Cx<'_>) -> Progress<ReadResult> {
         let Some(merged) = self.answers.merge() else { return Progress::Wait };
+        // A replica is stale if its digest differs from that of the merged state.
         let stale: Vec<NodeId> = self.answers.with_digest(merged.digest, false).collect();
         let never_written = merged.state.context().is_empty() && !merged.state.has_cells();
         if stale.is_empty() && (!self.is_strict() || never_written) {
@@ -77,15 +78,18 @@ impl QuorumRead {
         let holders: Vec<NodeId> = self.answers.with_digest(merged.digest, true).collect();
         let repair = ReadRepair::new(merged, holders, durable);
         let waits = self.is_strict() && !repair.is_durable();
+        // A strict read that lacks durable copies also writes to the replicas that it has not heard from.
         let to = plan.replicas.iter().map(|replica| &replica.node).filter(|node| {
             let waited_for = waits && !repair.is_held_by(node) && !cx.view.is_dead(node);
             stale.contains(node) || waited_for
         });
         let to: Vec<NodeId> = to.copied().collect();
+        // Read repair: each of them gets the merged state, in the same request as for a write.
         for node in to {
             cx.out.count(Count::ReadRepair);
             self.store(&repair, node, cx);
         }
+        // A sloppy read replies at once. If a repair is lost, anti-entropy makes up for it.
         if !waits {
             return Progress::Done(self.result(repair.merged, cx.view));
         }

@@ -21,6 +21,7 @@ impl QuorumWrite {
     /// Completes or fails the write, or keeps waiting, with more fallback nodes if necessary.
     pub(super) fn judge(&mut self, cx: &mut Cx<'_>) -> Progress<()> {
         let Some(replication) = &self.replication else { return Progress::Wait };
+        // After an epoch change, the other replicas get the state only once the anchor has it.
         if let Some(anchor) = self.anchor {
             let is_lost = cx.view.is_dead(&anchor) || replication.given_up().any(|node| node == anchor);
             return if is_lost { Progress::Failed(self.unknown()) } else { Progress::Wait };
@@ -39,7 +40,9 @@ impl QuorumWrite {
         let given_up: Vec<NodeId> = self.replication.iter().flat_map(Replication::given_up).collect();
         let view = &*cx.view;
         let is_up = |node: &NodeId| !given_up.contains(node) && !view.is_dead(node);
+        // An expected node has acknowledged, or still may.
         let expected = |node: &NodeId| self.acks.has(node) || is_up(node);
+        // Once the patience has run out, a replica counts only if it has acknowledged.
         let responsive = |node: &NodeId| self.acks.has(node) || (is_up(node) && self.plan.is_fallback(node));
         let Ok(need) = &self.plan.need else { return false };
         if !self.is_sloppy {
@@ -53,6 +56,7 @@ impl QuorumWrite {
         // A silent replica may still answer.
         is_possible = is_possible || fallbacks.meet_for_write(need, &self.plan.excluded, expected);
         self.fallbacks = fallbacks;
+        // A fallback node gets the same request as a replica, and keeps the state as a hint.
         assigned.into_iter().for_each(|node| self.store(node, cx));
         is_possible
     }

@@ -12,12 +12,13 @@
 //!
 //! A coordinator that forms a read quorum with the executor saves the read's round trip by an [`unread`] put.
 
+mod put;
 mod unread;
 
 use super::presence::Presence;
 use super::request::{RoutedUpdate, unexecuted};
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
-use crate::quorum::put::{Minters, PutOperation, RemoteMinter, ValidatedPut};
+use crate::quorum::put::ValidatedPut;
 use crate::quorum::read::{QuorumRead, ReadResult, Scope};
 use crate::quorum::timers::OpNumber;
 use crate::quorum::validate::expiry;
@@ -34,6 +35,7 @@ use anser_proto::replace::{EXPIRES_NEVER, ordered_context};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Refusal, Tick};
 use bytes::Bytes;
+use put::{FirstMinter, SetPut};
 use unread::{UnreadPut, is_confirmation, is_eligible};
 
 /// Most puts of one `Set`. If commands overtake them all, it joins their batch.
@@ -93,7 +95,7 @@ enum Stage {
     /// The read has met its level.
     Read,
     /// The put, and the time at which it began.
-    Putting(Box<PutOperation>, Tick),
+    Putting(Box<SetPut>, Tick),
 }
 
 /// Whether the update is one unconditional `Set`.
@@ -245,17 +247,16 @@ impl BlindSet {
         let Some(((value, lifetime), issued)) = lone_set(update).zip(cx.view.stamp_after(self.newest)) else {
             return Progress::Done(SetEnd::NeedsBatch);
         };
-        let (context, seen, minters) = match self.executor {
+        let (context, seen, first) = match self.executor {
             Some(executor) if self.mints_remotely => {
                 let is_unread = matches!(self.stage, Stage::ReadingOwn(_));
                 if is_unread {
                     self.await_check(executor, issued, cx.now.tick);
                 }
-                let minter = RemoteMinter { executor, is_unread };
-                (ordered_context(), Supersedes::Ordered, Minters::Remote(minter))
+                (ordered_context(), Supersedes::Ordered, FirstMinter::Remote { executor, is_unread })
             }
-            Some(executor) => (ordered_context(), Supersedes::Ordered, Minters::ExecutorFirst(executor)),
-            None => (ContextArg::Blind, Supersedes::Older, Minters::OwnFirst),
+            Some(executor) => (ordered_context(), Supersedes::Ordered, FirstMinter::Executor(executor)),
+            None => (ContextArg::Blind, Supersedes::Older, FirstMinter::Local),
         };
         let mut request = PutRequest {
             keyspace: update.keyspace.clone(),
@@ -289,9 +290,8 @@ impl BlindSet {
             request,
             seen,
             plan: update.write.clone(),
-            minters,
         };
-        let (put, progress) = PutOperation::start(validated, cx);
+        let (put, progress) = SetPut::start(validated, first, cx);
         self.stage = Stage::Putting(Box::new(put), cx.now.tick);
         self.after_put(progress, update, cx)
     }

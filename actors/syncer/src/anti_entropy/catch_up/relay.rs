@@ -9,7 +9,7 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::NodeId;
-use anser_proto::drivers::site::covers_local_reads;
+use anser_proto::quorum::catch_up::covers_local_reads;
 use anser_proto::quorum::catch_up::{CatchUpRequest, RelayedCatchUp};
 use anser_proto::quorum::sync::SyncReply;
 use anser_proto::{Body, Tick};

@@ -16,7 +16,7 @@ use crate::transport::routing::rotation::RotationRun;
 use crate::transport::routing::view::View;
 use anser_model::ring::DcName;
 use anser_model::{Key, KeyspaceName, NodeId, PartitionId, RequestId, minter_rank, proposer_rank};
-use anser_proto::consensus::register::majority_dc;
+use anser_proto::quorum::majority::majority_dc;
 use fastrand::Rng;
 use std::sync::Arc;
 

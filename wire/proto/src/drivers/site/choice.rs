@@ -11,7 +11,7 @@
 //! Deliberately absent: cancelled and unknown writes, which no read has to return.
 
 use super::request::{SiteCandidate, SiteRequest, SiteUse};
-use crate::quorum::catch_up::CatchUpRequest;
+use crate::quorum::catch_up::{CatchUpRequest, covers_local_reads};
 use anser_model::ring::{DcName, Record};
 use anser_model::{KeyspaceName, Level, NodeId, PartitionId};
 use core::time::Duration;
@@ -316,14 +316,4 @@ impl HomeQuery {
         }
         covers_local_reads(nodes, &self.request.keyspace, home, record)
     }
-}
-
-/// Whether every read at `local_quorum` in `home` includes one of the `nodes`. False for a home without
-/// replicas.
-pub fn covers_local_reads(nodes: &[NodeId], keyspace: &KeyspaceName, home: &DcName, record: &Record) -> bool {
-    let Some(keyspace) = record.keyspace(keyspace) else { return false };
-    (0..record.partitions).all(|partition| {
-        let replicas = record.placement.sites(&keyspace.replicas, PartitionId(partition));
-        Level::LocalQuorum.need(&replicas, home).is_ok_and(|need| need.met_by(nodes))
-    })
 }
