@@ -19,16 +19,8 @@ class Edit:
 
 
 @dataclass(frozen=True)
-class UnitTest:
-    package: str
-    name: str
-    # The package's integration test that contains it. By default, it is in the library.
-    target: str | None = None
-
-
-@dataclass(frozen=True)
 class Mutation:
-    """A deliberate bug. Its profile, each of its scenarios and its unit test must all catch it."""
+    """A deliberate bug. Its profile and each of its scenarios must catch it."""
 
     name: str
     bug: str
@@ -40,11 +32,10 @@ class Mutation:
     seeds: int = 400
     invariants: list[str] = field(default_factory=list)
     scenarios: list[str] = field(default_factory=list)
-    test: UnitTest | None = None
 
     def __post_init__(self) -> None:
-        if not (self.profile or self.scenarios or self.test):
-            raise ValueError(f"{self.name} needs a profile, a scenario or a test")
+        if not (self.profile or self.scenarios):
+            raise ValueError(f"{self.name} needs a profile or a scenario")
         if bool(self.profile) != bool(self.invariants):
             raise ValueError(f"{self.name} needs both a profile and invariants, or neither")
 
@@ -64,6 +55,5 @@ def load() -> list[Mutation]:
             if name in mutations:
                 raise ValueError(f"two mutations are named {name}")
             edits = [Edit(**edit) for edit in table.pop("edit")]
-            test = UnitTest(**table.pop("test")) if "test" in table else None
-            mutations[name] = Mutation(name=name, edits=edits, test=test, **table)
+            mutations[name] = Mutation(name=name, edits=edits, **table)
     return list(mutations.values())

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Requires that the simulator, the scenarios and the unit tests catch deliberate bugs.
+"""Requires that the simulator and the scenarios catch deliberate bugs.
 
 All mutations are built at once in target/mutations, and ANSER_MUTATION switches one on. A mutant is caught if
 a run fails an expected check, and the same run passes without the mutation. A crash or a timeout is no catch.
@@ -16,7 +16,7 @@ from functools import cache
 
 import catalogue
 import scratch
-from catalogue import Mutation, UnitTest
+from catalogue import Mutation
 
 RUN_SECONDS_MAX = 120
 DETAILS_LENGTH_MAX = 160
@@ -26,7 +26,7 @@ Command = tuple[str, ...]
 
 @dataclass(frozen=True)
 class Outcome:
-    # "passed", "timeout", "crash", or the failed check: an invariant, a scenario's "output" or "assertion".
+    # "passed", "timeout", "crash", or the failed check: an invariant, or a scenario's "output".
     kind: str
     details: str = ""
 
@@ -57,8 +57,6 @@ def execute(command: Command, mutation: str = "") -> Outcome:
         return Outcome("timeout")
     if result.returncode == 0:
         return Outcome("passed")
-    if "test result: FAILED" in result.stdout:
-        return Outcome("assertion", shorten(result.stdout.partition("panicked at")[2]))
     if result.returncode == 1 and result.stdout:
         check, _, details = result.stdout.partition(": ")
         return Outcome(check, shorten(details))
@@ -85,7 +83,7 @@ def judge(trial: Trial) -> Verdict:
     return Verdict("SURVIVED", f"{trial.mutation.bug} Runs through {label}: {summary}")
 
 
-def trials_of(mutation: Mutation, simulator: str, tests: dict[UnitTest, str]) -> list[Trial]:
+def trials_of(mutation: Mutation, simulator: str) -> list[Trial]:
     trials = []
     if mutation.profile:
         options = ("--profile", mutation.profile, *mutation.options.split())
@@ -95,9 +93,6 @@ def trials_of(mutation: Mutation, simulator: str, tests: dict[UnitTest, str]) ->
     for scenario in mutation.scenarios:
         command = (simulator, str(catalogue.scenario_path(scenario)))
         trials.append(Trial(mutation, {f"scenario {scenario}": command}, ["output"]))
-    if mutation.test:
-        test = (tests[mutation.test], mutation.test.name, "--include-ignored")
-        trials.append(Trial(mutation, {f"test {mutation.test.name}": test}, ["assertion"]))
     return trials
 
 
@@ -118,8 +113,7 @@ def stale_references(mutation: Mutation) -> list[str]:
 
 def are_caught(mutations: list[Mutation], jobs: int) -> bool:
     simulator = scratch.build_simulator()
-    tests = scratch.build_tests([mutation.test for mutation in mutations if mutation.test])
-    trials = [trial for mutation in mutations for trial in trials_of(mutation, simulator, tests)]
+    trials = [trial for mutation in mutations for trial in trials_of(mutation, simulator)]
     missed = set()
     with ThreadPoolExecutor(jobs) as pool:
         for trial, verdict in zip(trials, pool.map(judge, trials), strict=True):

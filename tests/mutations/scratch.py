@@ -1,6 +1,5 @@
 """Builds a copy of the repository that contains every mutation, each behind a run-time switch."""
 
-import json
 import os
 import re
 import subprocess
@@ -9,11 +8,12 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from catalogue import ROOT, Edit, Mutation, UnitTest
+from catalogue import ROOT, Edit, Mutation
 
 SOURCE = ROOT / "target/mutations/source"
+BUILD = ROOT / "target/mutations/build"
 BUILD_ENVIRONMENT = {
-    "CARGO_TARGET_DIR": str(ROOT / "target/mutations/build"),
+    "CARGO_TARGET_DIR": str(BUILD),
     "CARGO_INCREMENTAL": "1",
     "CARGO_PROFILE_RELEASE_OPT_LEVEL": "1",
     # Mutations leave unreachable code and redundant parentheses.
@@ -120,25 +120,9 @@ def write(mutations: list[Mutation]) -> None:
             os.removedirs(path.parent)
 
 
-def cargo(*arguments: str) -> dict[str, str]:
-    """Runs Cargo in the copy, and returns the executables by the names of their targets."""
-    command = ["cargo", *arguments, "--locked", "--quiet", "--message-format=json-render-diagnostics"]
-    environment = os.environ | BUILD_ENVIRONMENT
-    result = subprocess.run(command, cwd=SOURCE, env=environment, stdout=subprocess.PIPE)
-    if result.returncode != 0:
-        raise SystemExit(f"the mutated sources in {SOURCE} do not build")
-    messages = map(json.loads, result.stdout.splitlines())
-    return {built["target"]["name"]: built["executable"] for built in messages if built.get("executable")}
-
-
 def build_simulator() -> str:
-    return cargo("build", "--release", "--package=anser-sim", "--example=trial")["trial"]
-
-
-def build_tests(tests: list[UnitTest]) -> dict[UnitTest, str]:
-    if not tests:
-        return {}
-    packages = {f"--package={test.package}" for test in tests}
-    targets = {f"--test={test.target}" if test.target else "--lib" for test in tests}
-    executables = cargo("test", "--no-run", *packages, *targets)
-    return {test: executables[test.target or test.package.replace("-", "_")] for test in tests}
+    """Builds the simulator in the copy, and returns its executable."""
+    command = ["cargo", "build", "--release", "--locked", "--quiet", "--package=anser-sim", "--example=trial"]
+    if subprocess.run(command, cwd=SOURCE, env=os.environ | BUILD_ENVIRONMENT).returncode != 0:
+        raise SystemExit(f"the mutated sources in {SOURCE} do not build")
+    return str(BUILD / "release/examples/trial")
