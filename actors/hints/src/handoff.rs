@@ -91,6 +91,8 @@ impl Handoff {
         dc: &DcName,
         lacking: &[NodeId],
     ) -> Option<NodeId> {
+        // A turn runs until it ends or expires, and a pause then lets the fetched keys spread. The first turn
+        // depends on the partition, so that the replicas share the work.
         let next = match self.turns.get(dc).copied() {
             Some(Turn { replica, state: TurnState::Running { until, .. } })
                 if now < until && lacking.contains(&replica) =>

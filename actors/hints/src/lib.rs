@@ -1,9 +1,15 @@
 //! Hinted handoff: delivers the writes that this node accepted as a fallback node.
 //!
-//! A hint is an ordinary keyspace partition in the store of a node that is not one of its replicas. This
-//! state machine therefore moves no data. It asks each replica to repair itself from the hint, as in
-//! anti-entropy, and has the hint dropped once all have done so. Its progress is not stored: after a restart,
-//! the replicas compare again.
+//! A hint is an ordinary keyspace partition, or *tree*, in the store of a node that is not one of its
+//! replicas. This state machine therefore moves no data:
+//!
+//! 1. The local shards report their hints, each with its *mark*: the log position of its last write.
+//! 2. A regular *pass* asks each live replica that has not fetched that mark to repair itself from this node
+//!    (`RepairTree`). The replica compares Merkle trees and pulls the differences, as in anti-entropy.
+//! 3. The replica replies once the keys are durable (`TreeRepaired`). It has then fetched the request's mark.
+//! 4. When all replicas have fetched the current mark, a pass has the shard drop the hint (`DropHints`).
+//!
+//! Progress is not stored: after a restart, the replicas compare again.
 //!
 //! Invariant (I-18): a hint is dropped only if every replica fetched it after its last write. The shard
 //! rechecks the log position. A leaving node does not wait for a data centre that is down (`departure.rs`).

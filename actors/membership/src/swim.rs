@@ -1,5 +1,13 @@
 //! SWIM failure detection and gossip, with the Lifeguard extensions.
 //!
+//! A *rumour* says that a node is alive, suspect or dead in one *incarnation*. The incarnation is a counter
+//! that only the node itself raises, so a higher one overrides all earlier rumours about it.
+//!
+//! 1. At each interval, this node probes one peer: directly, and then through other peers.
+//! 2. A peer that stays silent becomes *suspect*, and that rumour spreads.
+//! 3. A live suspect hears the rumour, and *refutes* it with a higher incarnation.
+//! 4. Otherwise its suspicion times out, and this node marks it *dead*. That alone moves no data.
+//!
 //! This file holds the component's state, life cycle and timers. `probing` detects failures, and
 //! `dissemination` spreads the results as rumours. Each timer is checked on its own, so an early or repeated
 //! timeout does nothing.
@@ -207,6 +215,7 @@ impl Swim {
             self.dead_probe_at = now.plus_ms(probing.dead_probe_interval_ms);
             self.probe_dead(cx);
         }
+        // A rumour is sent a limited number of times. The exchange of all states repairs any that were lost.
         if now >= self.push_pull_at {
             self.push_pull_at = now.plus_ms(self.push_pull_interval_ms(cx));
             for node in self.peers.sample(&mut cx.local.random, 1, |node| self.peers.is_alive(node)) {
@@ -214,6 +223,7 @@ impl Swim {
             }
         }
         self.schedule_gossip(now);
+        // New rumours do not wait for the next probe.
         if self.gossip_at.take_if(|at| now >= *at).is_some() {
             self.gossip_not_before = now.plus_ms(probing.gossip_interval_ms);
             for node in self.peers.sample(&mut cx.local.random, GOSSIP_FANOUT, |node| self.peers.is_up(node))

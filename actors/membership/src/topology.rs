@@ -5,6 +5,18 @@
 //! itself decides which replica moves next. Nothing here is persistent: members repeat their reports, so a
 //! new driver soon catches up.
 //!
+//! A node joins in these steps:
+//!
+//! 1. An operator requests the change, or the driver admits the node under a join policy (`admission`).
+//! 2. The voters decide a record with the new member and a target placement. No data has moved yet.
+//! 3. The driver proposes a record that starts some moves towards the target.
+//! 4. The new member's shards fetch their partitions, and it reports the complete moves (`MoveReport`).
+//! 5. The driver proposes a record that commits these moves, and starts further ones. Steps 4 and 5 repeat
+//!    until the placement equals the target.
+//!
+//! A decommission has the same steps. A last record removes the member once it is *drained*: it holds neither
+//! replicas nor hints.
+//!
 //! Invariant (I-15): a move completes only after its target has reported, under the current record, that it
 //! holds all required data.
 
@@ -183,6 +195,7 @@ impl Topology {
     /// calls [`Self::defer_proposal`].
     pub fn report(&mut self, cx: &mut Context, peers: &PeerTable, shards: &LocalShards) -> bool {
         let Some(record) = cx.record().filter(|record| self.is_changing(record)) else {
+            // The ring is at rest, so the reports, cooldowns and timers of the last change are discarded.
             let downtime = core::mem::take(&mut self.downtime);
             let admission = core::mem::take(&mut self.admission);
             *self = Topology {
@@ -259,6 +272,7 @@ impl Topology {
         let is_silent = |node: &NodeId| !peers.is_up(node);
         let has_confirmed = |member: &Member| self.confirmations.has_confirmed(base, member);
         let members = Members { record: base, peers, downtime: &self.downtime };
+        // The first kind of change that is due makes the record. The others wait for a later one.
         base.with_transitions(&self.downtime.plan(cx, peers, base).transitions)
             .or_else(|| self.countdown.next_record(cx.now, base))
             .or_else(|| self.admission.next_record(cx, &members))
@@ -333,6 +347,7 @@ impl Topology {
             return MoveProgress::InFlight;
         };
         let reported = |node: &NodeId| {
+            // The indexes in a report are valid only for the record under which it was made.
             let report = self.reports.get(node).filter(|report| report.version == record.ring_version);
             report.map_or(MoveProgress::InFlight, |report| report.progress(index))
         };

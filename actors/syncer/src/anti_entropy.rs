@@ -1,8 +1,17 @@
 //! Anti-entropy: compares Merkle roots with each [partner](sharing), and has the local replicas repair the
 //! trees that differ.
 //!
-//! Repair is pull-based, so two replicas converge once each has repaired from the other. A tree is repaired
-//! only after it has differed in two comparisons, because writes in flight cause transient differences.
+//! A *tree* covers one keyspace in one partition. One exchange has these steps:
+//!
+//! 1. The local shards publish the roots of their trees.
+//! 2. This node sends a partner the roots of the trees that both hold (`CompareRoots`), and the partner names
+//!    those that differ from its own (`DifferingTrees`).
+//! 3. A tree is queued once it has differed twice, because writes in flight cause transient differences.
+//! 4. The local replica is asked to repair the tree from that partner (`RepairTree`). It descends the tree,
+//!    fetches the differing keys, and replies (`TreeRepaired`).
+//!
+//! Repair is pull-based, so two replicas converge once each has repaired from the other. A *fruitless* repair
+//! changes no key, as when the partner is the side that is behind.
 //!
 //! Repairs from another data centre come second to local ones, are throttled by a [`window`], and are shared
 //! among the local replicas by [`wan`].
@@ -257,6 +266,7 @@ impl AntiEntropy {
         totals.bytes += bytes;
         if keys > 0 {
             cx.out.count(Count::ReplicaRepaired { keys, bytes });
+            // The same keys probably caused the differences from remote peers, and need not cross the WAN.
             self.dismiss_remote_differences(tree);
             if is_remote {
                 self.wan.announce(cx, tree, &SyncReply::TreeFetched { tree: name_of(tree), by: cx.local.id });

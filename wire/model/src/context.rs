@@ -1,5 +1,10 @@
 //! The causal context of a key: a version vector with one counter per dot author.
 //!
+//! An *author* is one instance of a replica actor, which has one counter for all its keys. The dots of one
+//! key therefore have gaps. The highest still stands for all earlier ones, since an author mints on a state
+//! that has seen all its earlier versions of the key. A replica actor becomes a new author when it restarts,
+//! loses data, or drops a partition in which it has minted.
+//!
 //! Invariant: entries are sorted by author, no counter is zero, and no entry is ever pruned. A key that is
 //! written across many restarts therefore has a long context, with an entry for each replica instance that
 //! wrote it.

@@ -1,5 +1,9 @@
 //! Consistency levels and quorum arithmetic: the responses that a level requires from a replica set.
 //!
+//! A level takes the place of Dynamo's R or W. For a given replica set it yields a [`Requirement`], which
+//! callers name `need`. With three replicas, `quorum` needs any two of them. With two data centres,
+//! `each_quorum` needs a majority from each of two groups.
+//!
 //! A level counts the key's own replicas. While a replica moves, the current and the next replica set must
 //! each meet the level separately: a node in only one of them never counts for the other.
 

@@ -1,6 +1,19 @@
 //! The state of one key on one replica: its live versions, its causal context, and the IDs of superseded
 //! requests.
 //!
+//! A *version* is the value or tombstone of one write. Its *dot* names the replica that created it, and that
+//! replica's counter. A version is *live* until a write *supersedes* it, and several live versions are
+//! *siblings*. The *context* covers the dots of the live versions and of the superseded ones.
+//!
+//! A put changes states in two steps:
+//!
+//! 1. One replica *mints* the version: it removes the versions that the client has seen, and adds the new one
+//!    with a new dot ([`KeyState::mint`]).
+//! 2. The other replicas receive the whole state, and merge it into their own ([`KeyState::merge`]). Read
+//!    repair, hinted handoff and anti-entropy use the same merge.
+//!
+//! A *blind* write has no context. It usually supersedes by timestamp instead, through the *watermark*.
+//!
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010). Versions are keyed by request ID, so that a
 //! retry does not create a sibling. In a linearizable keyspace, the state is a [`register`] instead.
 //! Counters and collections add *cells* to the versions: see [`KeyState::update`] and [`KeyState::view`].

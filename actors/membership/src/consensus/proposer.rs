@@ -1,5 +1,14 @@
 //! The Paxos proposer: runs ballots for requested changes, topology changes and the election of voters.
 //!
+//! One *ballot* tries to decide the successor of the adopted record, its *base*:
+//!
+//! 1. The proposer asks the voters to promise that they will accept no lower ballot (`Prepare`).
+//! 2. With a quorum of promises, it proposes a record (`Accept`). If a voter has accepted one already, that
+//!    is the record of the highest ballot. Otherwise it is the base with the next change.
+//! 3. A record that a quorum accepts is decided. The proposer saves it, and it is then distributed.
+//!
+//! The *electorate* is normally the voters. It differs only for a change that restores a lost majority.
+//!
 //! Each record carries one change. Changes are rare, and each is a pure function of the previous record.
 //!
 //! Invariants: a proposal that may already have been decided is completed first. Once a change has been put

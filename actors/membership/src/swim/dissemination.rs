@@ -1,5 +1,9 @@
 //! Dissemination of rumours: piggybacked on probes, or all at once in a push-pull exchange.
 //!
+//! A node queues each rumour that changes its view, and sends it a limited number of times. In a *push-pull*
+//! exchange, two nodes send each other the states of all peers. An *accuser* is a peer that has sent a rumour
+//! which this node must refute.
+//!
 //! Invariants: a datagram carries at most [`RUMOURS_PER_DATAGRAM_MAX`] rumours, and a push-pull message at
 //! most [`RUMOURS_PER_PUSH_PULL_MAX`]. The sender's own rumour comes first. A receiver that is considered
 //! suspect or dead is always informed of that.
@@ -97,6 +101,7 @@ impl Swim {
                 continue;
             }
             let known = self.peers.get(&rumour.node).map(Peer::status);
+            // A rumour that is no news is not passed on, so gossip dies down.
             if known >= Some((rumour.incarnation, rumour.state)) {
                 continue;
             }
@@ -128,6 +133,7 @@ impl Swim {
         if rumour.incarnation <= INCARNATION_MAX
             && self.incarnation.refute(rumour.incarnation, rumour.state, wrong_address)
         {
+            // A node that is suspected may be slow itself (Lifeguard). Further accusers do not count again.
             if self.accusers.is_empty() {
                 self.detector.worsen_health();
             }

@@ -1,5 +1,13 @@
 //! Direct and indirect probes, and the suspicion that follows when both fail.
 //!
+//! 1. This node sends the target a `Probe`, and awaits its `ProbeAck`.
+//! 2. After a timeout, it asks some live peers to probe the target as *relays* (`IndirectProbe`), so that one
+//!    bad link is not taken for a failure. It also repeats its own probe.
+//! 3. An acknowledgement on any path ends the probe. After the last round without one, the target is suspect.
+//!
+//! Every message also carries rumours. A *ping* is a probe that is sent only for them. The `mark` in a
+//! message serves the detection of stale data directories, and not that of failures.
+//!
 //! Invariant: every peer is probed indefinitely. Dead peers are probed at a lower rate.
 
 use super::detector::{Probe, ProbeStage};
@@ -46,6 +54,7 @@ impl Swim {
     /// Completes a probe of `target`, whose acknowledgement has arrived directly or through a relay.
     pub fn on_ack(&mut self, cx: &mut Context, from: ReplyTo, target: NodeId, rumours: &[Rumour]) {
         self.merge_rumours(cx, from.node(), rumours);
+        // The reply to a probe from before a restart of this actor must not complete a new one.
         if !cx.is_current(from.op) {
             return;
         }
@@ -89,6 +98,7 @@ impl Swim {
                 ProbeStage::Direct => self.probe_indirectly(cx, op, probe, 1),
                 ProbeStage::Indirect(INDIRECT_ROUNDS..) => self.suspect(cx, &probe),
                 ProbeStage::Indirect(round) => self.probe_indirectly(cx, op, probe, round + 1),
+                // The node that asked for this probe has its own timeout.
                 ProbeStage::Relayed(_) => {}
             }
         }
@@ -121,6 +131,7 @@ impl Swim {
 
     /// Suspects the target of a failed probe, unless its state or incarnation has changed meanwhile.
     fn suspect(&mut self, cx: &mut Context, probe: &Probe) {
+        // No peer at all was heard during the probe, so the fault may be this node's.
         if self.peers.count_alive() > 1 && !self.detector.had_contact_since(probe.sent) {
             self.detector.worsen_health();
         }

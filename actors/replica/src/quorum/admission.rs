@@ -1,5 +1,17 @@
 //! Admission checks: a request's epoch, sender, placement and GC generation.
 //!
+//! An operation on a key is admitted if:
+//!
+//! 1. Its sender is a member, and names the key's *epoch*: the last ring version that changed the key's
+//!    replica set or quorum rules. `StaleStep` means that the sender's ring record is older, and `FutureStep`
+//!    that this node's is.
+//! 2. This shard is responsible for the key, as a replica or as a fallback node. A *lost* replica awaits its
+//!    rebuild, and is not *intact*.
+//! 3. The operation does not depend on a key in a *hole*, which corruption has made unreadable.
+//! 4. Its GC generation is not older than the shard's.
+//!
+//! A put arrives as `Mint` at one replica, and as `Store` at the others. A get arrives as `Read`.
+//!
 //! Invariant (I-14): no replica acknowledges or returns data at another epoch. The GC generation keeps a
 //! delayed message from resurrecting erased keys. A ring change that leaves a key's epoch unchanged causes no
 //! refusal.

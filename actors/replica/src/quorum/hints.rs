@@ -1,7 +1,12 @@
 //! Tracks hints: the trees that this shard stores although the node is not one of their replicas.
 //!
-//! Hints are ordinary data in the same log and SSTables. This module reports them to the hints actor, which
-//! makes their replicas fetch them, and drops them at its request.
+//! A *tree* is one keyspace's data in one partition. Hints are ordinary data in the same log and SSTables,
+//! and name no recipient: the ring record tells which replicas they are for.
+//!
+//! 1. Each write to a hinted tree records its log position.
+//! 2. The shard reports these positions to the hints actor, which makes the replicas fetch the trees.
+//! 3. That actor requests a drop, with the positions that all replicas have fetched. A tree that was written
+//!    since stays, and is handed off again.
 //!
 //! Invariant (I-18): a tree is dropped only if it has not been written since all its replicas read it. A
 //! leaving node may skip the replicas of a data centre that is down (I-221).
@@ -100,6 +105,8 @@ impl Hints {
         self.trees.retain(|tree, _| !self.dropping.contains(tree));
         self.requester = Some(requester);
         self.is_reported = false;
+        // After the drop, a new dot of the same author would cover versions that the shard no longer has. The
+        // replicas would then discard those as superseded.
         if core::mem::take(&mut self.has_minted) {
             shard.minter.renew();
         }

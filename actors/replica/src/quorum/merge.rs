@@ -1,4 +1,10 @@
 //! Merges a key state from another replica into the stored state, and shrinks the result if it is due.
+//!
+//! This is the receiving side of a put, a read repair and every transfer. `KeyState::merge` decides which
+//! versions remain. A merge that changes nothing appends nothing to the commit log.
+//!
+//! *Shrinking* removes the bytes of expired values. A *head* is a stored state without its values, which are
+//! in a value table. If the merge needs them, it fails with `NeedsValues`, and runs again once they are read.
 
 use super::operation::{OperationError, complete, updated};
 use crate::shard::{Minter, StoredState};
@@ -19,7 +25,7 @@ pub(super) fn merge(
     out: &mut Outbox,
 ) -> Result<Option<(KeyState, Bytes)>, OperationError> {
     let current = stored.entry.as_ref().and_then(Stored::state);
-    // The encoding is canonical.
+    // The encoding is canonical, so equal states are recognized without decoding them.
     if current == Some(sent) && due_by_ms.and_then(|ms| KeyState::encoded_shrunk(sent, ms)).is_none() {
         return Ok(None);
     }
@@ -56,6 +62,7 @@ pub(crate) fn decode_sent(
 ) -> Result<KeyState, OperationError> {
     let state = KeyState::decode_shared(sent).ok().filter(|state| fits_mode(state, is_linearizable));
     let state = state.ok_or(Refusal::NotAllowed)?;
+    // This shard never assigned such a dot, so its instance ID is not unique, and the shard must stop.
     if state.context().get(&minter.author) > minter.counter {
         return Err(OperationError::DuplicateInstance);
     }

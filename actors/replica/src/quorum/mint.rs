@@ -1,5 +1,16 @@
 //! Mints a write: checks its timestamp and assigns it a dot.
 //!
+//! `KeyState::mint` creates the version. This module first checks what the state alone cannot know:
+//!
+//! 1. A write that the state has seen already is not minted again. Its coordinator replicates the state as it
+//!    is.
+//! 2. The timestamp must be above the *floor*, up to which tombstone GC may have erased the key's history.
+//! 3. The timestamp must not be far ahead, or later blind writes could not supersede the write.
+//! 4. Neither the state nor the client's context may have a dot that this shard has yet to assign.
+//!
+//! An *ordered* write is a Redis `SET`, and an *unread* put is one that no quorum read has preceded. A plain
+//! put is neither.
+//!
 //! Invariant (I-1): each counter value is used once, under an instance ID that no other shard has, and a
 //! known request ID is never minted again. The caller appends the new state before it sends any reply.
 
@@ -58,6 +69,7 @@ fn add_version(
         return Ok(Minted::Known);
     }
     let floor = shard.status.fence().unwrap_or_default().floor;
+    // This could be the retry of a write that was deleted and then erased. Minting it would undo the delete.
     if write.issued <= floor {
         // If the clocks were set back below the floor, a reissue at the current time would be too old again.
         let needs_later_time = !write.retry && floor.ms() >= now.wall_ms;
@@ -74,6 +86,7 @@ fn add_version(
     if write.issued.ms() > latest_ms.saturating_add(max_drift_ms) {
         return Err(Refusal::BadClock.into());
     }
+    // This shard never assigned such a dot, so its instance ID is not unique, and the shard must stop.
     if token_counter.max(state.context().get(&author)) > counter {
         return Err(OperationError::DuplicateInstance);
     }

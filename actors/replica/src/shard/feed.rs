@@ -1,6 +1,16 @@
 //! Keeps the change feeds of the status slot in step with the ring record and the clock, and passes their
 //! horizons to the engine.
 //!
+//! A consumer's *checkpoint* is a position (LSN) in this shard's commit log. A replica is *continuous* with
+//! it if every later change has left an entry with a higher LSN. Two values in the status slot decide that:
+//!
+//! - A feed's *horizon* trails the log by the feed's retention. Compaction drops the markers of erased keys
+//!   only up to the horizon, so a checkpoint below it may have missed a delete.
+//! - A replica's *number* is discarded before the replica loses data. Its next number is higher than the
+//!   counter of every earlier checkpoint.
+//!
+//! A replica that is not continuous is *new*, and the consumer reads all its keys.
+//!
 //! The engine never takes feeds from the record directly, since a flush can precede the first record.
 
 use super::status::HORIZON_STEPS;
@@ -32,7 +42,9 @@ impl Shard {
         }
         let feeds = &mut self.status.feeds;
         feeds.disable(|keyspace| !ring.feeds().contains_key(&keyspace));
+        // A replica that has moved away is dropped without markers. If it returns, it must count as new.
         feeds.discard(|tree| !ring.is_current_replica(tree.keyspace, tree.partition));
+        // A feed changes the formats of the slot and the SSTables, so it waits for the cluster protocol.
         if self.supports_feeds {
             ring.feeds().keys().for_each(|keyspace| feeds.enable(*keyspace, self.log.last()));
         }
@@ -63,6 +75,7 @@ impl Shard {
         }
         let mut interval_ms = CHECK_MS_MAX;
         for (&keyspace, &retention_ms) in self.assignment.iter().flat_map(|ring| ring.feeds()) {
+            // Only a synced position is sampled, since a power failure lets the shard reuse later ones.
             self.status.feeds.advance_horizon(keyspace, retention_ms, now.wall_ms, self.log.last_synced());
             interval_ms = interval_ms.min(retention_ms / HORIZON_STEPS);
         }
@@ -75,6 +88,7 @@ impl Shard {
     pub fn apply_horizons(&mut self, out: &mut Outbox) {
         if matches!(self.phase, ShardPhase::Recovered | ShardPhase::Serving) {
             let generation = self.engine.generation();
+            // The engine gets the saved horizons. A crash could undo a newer one after its markers are gone.
             self.engine.set_feeds(self.status.feeds.usable_horizons());
             if self.engine.generation() != generation {
                 self.reports.storage(&self.engine, out);

@@ -1,5 +1,14 @@
 //! The job queue: derives the rebuilds and moves that a shard needs from the ring and the replica status.
 //!
+//! A *job* restores or moves the data of one partition, in one session per source and scope. For a move:
+//!
+//! 1. `plan` finds the move in the ring record, and creates its job. A new epoch starts the job again.
+//! 2. `advance` chooses a source by the source rule, and returns a session that compares one Merkle tree.
+//! 3. After each session the job chooses again, until it has read enough.
+//! 4. The shard's summary then reports the move as complete, and the membership actor passes that on.
+//!
+//! The other jobs repair damage, and their rules make up most of this file.
+//!
 //! Invariant: a replica serves again, or is reported as filled, only when its job has read enough
 //! [`Sources`] within the current epoch. A joining replica that loses data is not rebuilt: the ring must
 //! abandon the move and start it again.
@@ -259,6 +268,7 @@ impl Jobs {
                 return Some(job.start_full_read(now, source, id.keys(), !matches!(id, JobId::Verify(_))));
             }
             (Choice::Wait(until), _) => job.ready_at = Some(until),
+            // The job stays, so that the move is reported as complete until the ring record ends it.
             (Choice::Complete, JobId::Move(..)) => job.ready_at = None,
             (Choice::Complete, JobId::Rebuild(partition)) => {
                 shard.status.finish_rebuild(*partition);

@@ -1,7 +1,16 @@
 //! Finds the keys of a tree that a source has and the local replica lacks.
 //!
-//! The diff descends both Merkle trees level by level, as far as their hashes differ. For each differing key
-//! range it then lists the local fingerprints, and asks the source for all other keys in the range.
+//! The *source* is the node that is read. A *fingerprint* is the hash of one key and its live versions.
+//!
+//! 1. The diff asks the source for the children of the root (`ReadNodes`), and compares their hashes with the
+//!    local ones. The children that differ form the *frontier*, whose children it requests next.
+//! 2. A differing leaf stands for a range of keys. So does an inner node at which the descent stops early.
+//! 3. For each range, the diff lists a page of the local keys, and computes their fingerprints.
+//! 4. It asks the source for the same keys, except those with these fingerprints (`ReadRange`). The reply has
+//!    the states that are missing or different here, and the session merges them.
+//! 5. Steps 3 and 4 repeat to the end of each range.
+//!
+//! A small tree has only its root, so its diff begins with step 3.
 //!
 //! Deliberately absent: the opposite direction. The source fetches its own missing keys in its own session.
 
@@ -104,6 +113,7 @@ impl MerkleDiff {
                 let count = self.frontier.len().min(NODES_MAX);
                 return Some(Query::Children(self.frontier.drain(..count).collect()));
             }
+            // The descent ends: these nodes are leaves, the local tree is absent, or too many nodes differ.
             let nodes = core::mem::take(&mut self.frontier);
             self.add_ranges(&nodes);
         }
@@ -130,6 +140,7 @@ impl MerkleDiff {
 
     /// Consumes a reply. Returns the entries to merge, or `None` if the reply does not match the request.
     pub fn on_reply(&mut self, shard: &Shard, reply: ReplicaReply) -> Option<Vec<PageEntry>> {
+        // A source with a hole sends the keys around it. The session has already noted the hole.
         let reply = match reply {
             ReplicaReply::PartialPage { entries, more } => {
                 ReplicaReply::Range { entries, more: more.map(|last| last.key) }
@@ -148,14 +159,18 @@ impl MerkleDiff {
                 };
                 self.listed_keys += entries.len() as u64;
                 let except = entries.iter().filter_map(fingerprint).collect();
+                // The fingerprints cover only this page. Beyond it, the source would send keys that are
+                // equal.
                 let range = KeyRange { until: more.clone(), ..range };
                 self.query = Some(Query::MissingKeys { range, except, rest: more });
             }
             (Query::MissingKeys { range, except, rest }, ReplicaReply::Range { entries, more }) => {
                 self.query = match (more, rest) {
+                    // The source has more keys within the same local page.
                     (after @ Some(_), rest) => {
                         Some(Query::MissingKeys { range: KeyRange { after, ..range }, except, rest })
                     }
+                    // That page is done, and the range continues.
                     (None, after @ Some(_)) => {
                         Some(Query::LocalKeys(KeyRange { after, until: None, ..range }))
                     }

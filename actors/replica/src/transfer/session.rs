@@ -3,6 +3,12 @@
 //! A session either compares Merkle trees and fetches the differences ([`MerkleDiff`]), or reads every key
 //! of a span. The full read covers all keyspaces, and proves that the source can read all its data.
 //!
+//! For each page, the session passes through three states:
+//!
+//! 1. `Paused`: it waits until the transfer budget allows a request to the source.
+//! 2. `Reading`: it waits for the reply. The *reader*, a diff or a full read, has chosen the request.
+//! 3. `Merging`: it has submitted the page's states as writes to its own shard, and waits for their sync.
+//!
 //! Invariant: fetched states pass the same admission as a coordinator's writes, under the GC generation in
 //! which they were requested. A page is durable before the next is requested. Merged pages stay, however the
 //! session ends.

@@ -1,5 +1,12 @@
 //! The lookup of one key.
 //!
+//! Every entry is a complete state, so the newest one ends the search:
+//!
+//! 1. The memtables are searched, from the active one to the oldest.
+//! 2. So are the SSTables whose key range includes the key, from newest to oldest. The Bloom filter rules
+//!    most of them out, and the index of each other one names a single block.
+//! 3. The entry of a large state is only a *head*. Its values take one more block, from a value table.
+//!
 //! A lookup that needs an uncached block returns [`Lookup::Fetch`], and continues in [`Engine::resume`]. It
 //! always ends with the complete state. A caller that needs no values may stop early, at
 //! [`PendingLookup::head`].
@@ -131,6 +138,8 @@ impl Engine {
         if let Some(found) = self.in_memory(&key) {
             return found;
         }
+        // A flush or compaction since the fetch began can change the positions of the SSTables, or add a
+        // newer one. The search then starts again.
         let is_unchanged = generation == self.generation;
         match stage {
             Stage::Entry { position } if is_unchanged => {

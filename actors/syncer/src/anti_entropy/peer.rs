@@ -3,6 +3,13 @@
 //! A *round* compares all trees that both nodes hold, in batches of at most [`ROOTS_MAX`] roots. While trees
 //! differ, rounds with a local peer follow each other closely. A remote peer gets only one extra round per
 //! interval, which confirms new differences: under writes, the roots alone would load the WAN.
+//!
+//! A tree is `differing` after one unequal comparison, and `queued` for repair after the second. An equal
+//! comparison clears both. Two delays keep a differing tree out of the queue: a *backoff* after a fruitless
+//! or refused repair, and a *rest* after the listing of a large group.
+//!
+//! A *manual* repair is an operator's `anser repair`. It ignores rests, and is complete once the trees that
+//! it found different, the `owed` ones, are repaired or equal.
 
 use super::lag::Lag;
 use super::name_of;
@@ -251,6 +258,7 @@ impl Peer {
                 self.backoffs.remove(tree);
                 self.lag.repair_done(*tree);
             } else if self.differing.insert(*tree) {
+                // A first difference may be a write in flight, so only the next round can queue the tree.
                 self.has_new_differences = true;
             } else if !self.resting.contains_key(tree) || self.awaits_manual_repair(tree) {
                 match self.backoffs.get_mut(tree) {
@@ -429,6 +437,8 @@ impl Peer {
         self.lag.comparison_done();
         self.rounds = self.rounds.saturating_add(u32::from(self.is_round_counted));
         self.is_confirming = core::mem::take(&mut self.has_new_differences) && !self.is_confirming;
+        // A remote peer is rechecked early only to confirm a new difference, after a failed repair, in its
+        // first two rounds, or for a manual repair.
         let is_pressing = !self.is_remote()
             || self.is_confirming
             || self.rounds < 2

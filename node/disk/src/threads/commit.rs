@@ -1,5 +1,17 @@
 //! The `anser-commit` thread: group commit. It writes the queued jobs as one group, syncs once and sends one
 //! reply per actor. Jobs that arrive meanwhile form the next group.
+//!
+//! For each group, the thread:
+//!
+//! 1. Collects the shards' log records and the writes of *slots*, the actors' small durable values.
+//! 2. Appends the records to the open *segment* of the commit log, and syncs.
+//! 3. Updates the *witness*, a file with the synced positions, by which recovery notices a log that has lost
+//!    its end.
+//! 4. Tells each shard its last durable log position. Only then does the shard acknowledge its writes as
+//!    durable.
+//!
+//! A *protected* log also keeps a second copy of each slot, and lists its durable records in the *tail*. A
+//! failed write or sync ends the thread.
 
 mod pacing;
 mod transactions;

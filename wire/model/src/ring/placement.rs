@@ -1,5 +1,16 @@
 //! The placement: one table per replication setting, with one replica set per partition.
 //!
+//! A replica set is Dynamo's preference list. It is looked up, and not found by a walk along the ring. A
+//! *replication setting* (`Replicas`, named `profile` here) gives the replication factor in each data centre.
+//! Keyspaces with equal settings share a table.
+//!
+//! A table is computed in three steps:
+//!
+//! 1. `quota` gives each serving member of a data centre a number of partitions, in proportion to its weight.
+//! 2. `assign` meets these quotas, and keeps as many replicas as it can where they are. The result for one
+//!    data centre is a *block*.
+//! 3. `order` joins the blocks into replica sets, and orders each set.
+//!
 //! Invariant: a replica set has distinct nodes, the replication factor's number in each data centre, and
 //! distinct zones where there are enough. Nodes agree on the table itself, not on its inputs, because another
 //! release may compute a different table from the same inputs.
@@ -170,6 +181,8 @@ impl Placement {
 
     fn fallback_order(&self, table: &Table, partition: usize) -> Vec<u16> {
         let own = table.set_of(partition).unwrap_or_default();
+        // Each data centre provides one fallback node per replica, or all its other members if they are
+        // fewer.
         let mut wanted: Vec<(u16, usize)> = Vec::new();
         for dc in own.iter().map(|index| self.dc(*index)) {
             match wanted.iter_mut().find(|(known, _)| *known == dc) {
@@ -184,10 +197,13 @@ impl Placement {
         let mut total: usize = wanted.iter().map(|(_, count)| count).sum();
         let mut found: Vec<u16> = Vec::with_capacity(total);
         let sets = table.sets.len() / usize::from(table.width).max(1);
+        // This corresponds to Dynamo's walk along the ring. The order depends only on the placement, so reads
+        // and writes choose the same nodes.
         let next_sets = (1..sets.min(FALLBACK_SETS_MAX))
             .filter_map(|step| table.set_of((partition + step) % sets))
             .flatten()
             .copied();
+        // Those sets may not name enough members. The start varies with the partition, to spread the hints.
         let any = u16::try_from(self.members.len()).unwrap_or(u16::MAX);
         let rest = (0..any).cycle().skip(partition).take(usize::from(any));
         for index in next_sets.chain(rest) {

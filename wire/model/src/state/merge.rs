@@ -1,5 +1,16 @@
 //! Merging two replicas' states of a key.
 //!
+//! Versions are matched by request ID. If only one side has a version, the other side's context shows why:
+//!
+//! | the version is live on | the other side's context | result |
+//! |---|---|---|
+//! | one side | lacks its dots | kept: the other side has not received it |
+//! | one side | covers one of its dots | dropped: the other side has superseded it |
+//! | both sides | | kept, with the dots of both |
+//!
+//! In every case, a version is dropped if either side lists its request as superseded, or has a watermark
+//! above it. The merged context is the maximum of both.
+//!
 //! Invariants I-4 (a version that one side superseded never returns from the other) and I-5 (merging is
 //! commutative, associative and idempotent over reachable states). The `superseded` module describes the cost
 //! of bounding the set of superseded request IDs.
@@ -13,10 +24,12 @@ use core::mem;
 impl KeyState {
     /// Merges another replica's state of the key into this one.
     pub fn merge(&mut self, other: &KeyState) -> MergeOutcome {
+        // A key of a linearizable keyspace has no versions.
         if self.register.is_some() || other.register.is_some() {
             return MergeOutcome { changed: self.merge_register(other.register()), clashes: 0 };
         }
         let mut merged = MergeOutcome::default();
+        // The superseded set and the watermark come first, since they judge the versions of both sides.
         let superseded_before = self.superseded.clone();
         self.superseded.merge(&other.superseded);
         merged.changed |= self.watermark < other.watermark;
@@ -25,6 +38,7 @@ impl KeyState {
             merged.changed |= self.merge_cells(other);
         }
 
+        // Both lists are sorted by request ID, so one pass pairs them.
         let mine = mem::take(&mut self.live);
         self.live.reserve(mine.len().max(other.live.len()));
         let mut mine = mine.into_iter().peekable();
@@ -53,6 +67,7 @@ impl KeyState {
         }
         self.superseded.truncate();
         merged.changed |= self.superseded != superseded_before;
+        // The context comes last. Otherwise `adopt` would take each of the other side's versions as seen.
         if !self.context.covers(&other.context) {
             self.context.merge(&other.context);
             merged.changed = true;
@@ -89,6 +104,7 @@ impl KeyState {
             return true;
         }
         let mut changed = add_dots(&mut mine.dots, &theirs.dots);
+        // Every replica must choose the same content, in any order of merges.
         if !same(&mine, theirs) {
             *clashes += usize::from(!mine.is_stub && !theirs.is_stub && mine.body != theirs.body);
             if rank(&mine) < rank(theirs) {

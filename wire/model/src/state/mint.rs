@@ -1,5 +1,11 @@
 //! Minting: the atomic step that removes the versions a write supersedes and adds its new version.
 //!
+//! 1. A write that the state has seen already changes nothing. This makes retries idempotent.
+//! 2. The write is refused if it would leave too many siblings.
+//! 3. The versions that the write supersedes are removed. The context and the superseded set, or else the
+//!    watermark, remember them, so that a merge cannot bring them back.
+//! 4. The new version is added, and its dot joins the context.
+//!
 //! Invariants I-1 (a known request is never minted again on this replica) and I-2 (the context grows only by
 //! the write's token and its own dot).
 
@@ -79,6 +85,7 @@ impl KeyState {
             Supersedes::Present => {
                 let superseded = &mut self.superseded;
                 self.live.retain(|(rid, version)| {
+                    // A version with a later timestamp remains as a sibling.
                     let stays = stamp < Stamp { issued: version.issued, rid: *rid };
                     if !stays {
                         superseded.insert(rid.hash64(), version.issued);
@@ -108,6 +115,8 @@ impl KeyState {
                 for hash in unmet {
                     superseded.insert(hash, issued);
                 }
+                // The client may have read versions that this replica never received. Once the context covers
+                // their dots, a merge removes them from the replicas that have them.
                 self.context.merge(context);
             }
         }

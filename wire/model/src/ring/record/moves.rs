@@ -1,6 +1,15 @@
 //! Rebalancing: moving replicas from the current placement to the target placement. Each step is a pure
 //! function of the ring record and the reported progress of the transfers.
 //!
+//! A change of members only computes the target. To replace C with D in the replica set A, B, C:
+//!
+//! 1. A record lists the *move*, in which D `joins` and C `leaves`. Writes now reach D too.
+//! 2. D fetches the earlier writes, and reports that the move is complete.
+//! 3. A later record has the replica set A, B, D. C's data is now a hint, which it hands off and drops.
+//!
+//! Replicas refuse the requests of any other *epoch*, so no coordinator can go on with an outdated replica
+//! set. `profile` names the replication setting, which selects a table of the placement.
+//!
 //! Invariant: a replica set changes by one replica at a time, over two ring versions. From the first,
 //! requests must meet their consistency level in both the current and the next replica set. The second makes
 //! the next set current. Each of the two raises the epoch of that replica set only.
@@ -159,6 +168,7 @@ impl Record {
         let mut next = Record { ring_version, moves: Vec::new(), ..self.clone() };
         let mut ended: BTreeSet<ReplicaSetId> = BTreeSet::new();
         for one in &self.moves {
+            // The target may have changed since the move began.
             let wanted: Vec<Member> = target.replicas(&one.profile, one.partition).collect();
             let is_wanted = one.joins.is_none_or(|joins| has_node(&wanted, &joins))
                 && one.leaves.is_none_or(|leaves| !has_node(&wanted, &leaves));
@@ -171,6 +181,7 @@ impl Record {
                     next.placement.replace_set(&one.profile, one.partition, &one.after(&set), ring_version);
                     ended.insert(one.set_id());
                 }
+                // The move is cancelled. Quorums no longer need the next set, so the epoch changes too.
                 MoveProgress::InFlight | MoveProgress::Complete | MoveProgress::Failed => {
                     next.placement.set_epoch(&one.profile, one.partition, ring_version);
                     ended.insert(one.set_id());
@@ -203,6 +214,7 @@ impl Record {
             if self.moves.len() >= MOVES_MAX {
                 break;
             }
+            // A set has one move at a time, and the next begins in a later record than the last ended.
             if in_flight.contains(&set) || ended.contains(&set) {
                 continue;
             }

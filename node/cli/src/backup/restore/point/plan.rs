@@ -1,5 +1,17 @@
 //! Selects the point of each keyspace, and the access rules.
 //!
+//! A repository holds *generations*: each is a full copy, followed by changes, in numbered *segments*. A
+//! *point* is a state that can be restored. A *round* is consistent per key, and an *exact* point is a
+//! snapshot of a linearizable keyspace. A *plan* lists the keyspaces that are read from one generation.
+//!
+//! 1. Find the generation with the last points up to the requested time.
+//! 2. Give each selected keyspace its point there: an exact point if it is linearizable, or else a round.
+//! 3. Take the access rules from the newest intact segment, whatever the requested time.
+//! 4. Warn of the keyspaces that only earlier generations have.
+//! 5. Search the earlier generations for the *lacking* keyspaces. These have no suitable point, or are
+//!    *overtaken*: the previous generation got a later round of them while this one was being copied. The
+//!    restore is refused if one is found nowhere.
+//!
 //! Invariant: a linearizable keyspace is restored to a round only if the user has asked for that.
 
 use crate::backup::format::{BackupHeader, BadBackup, SegmentReader};
@@ -83,6 +95,7 @@ impl RestorePlan {
             }
         }
         let seen: Vec<KeyspaceId> = plan.keyspaces.keys().chain(lacking.keys()).copied().collect();
+        // Nothing is omitted if this generation has every keyspace that the user named.
         if choice.keyspaces.is_empty() || seen.len() < choice.keyspaces.len() {
             let omitted = Box::pin(warn_of_omitted(repository, number, seen, choice)).await;
             if let Err(failure) = omitted {
@@ -90,6 +103,7 @@ impl RestorePlan {
             }
         }
         let mut plans = vec![plan];
+        // Each pass goes back by at least one generation, so the loop ends.
         while let Some(refusal) = lacking.values().next().cloned() {
             let refuse = |failure: Failure| failure.at(format_args!("{refusal}; in an earlier generation"));
             let found = repository.find_points_below(number, choice.before_ms, true).await.map_err(refuse)?;
@@ -97,6 +111,7 @@ impl RestorePlan {
             number = points.generation.number;
             let earlier = RestorePlan::of_points(repository, points, choice, Some(&lacking)).await;
             let (mut earlier, _) = earlier.map_err(refuse)?;
+            // Only the first plan restores access rules. Older ones could readmit a revoked name.
             earlier.header.access = AccessList::default();
             lacking.retain(|id, _| !earlier.keyspaces.contains_key(id));
             if !earlier.keyspaces.is_empty() {
@@ -117,6 +132,7 @@ impl RestorePlan {
         let segment = repository.fetch(&generation, round.last_segment, None).await?;
         let mut header = header_of(&segment, choice.identities).await?;
         header.started_at_ms = round.started_ms;
+        // Each keyspace has its own exact point. The preamble at the last one lists them all.
         let at_exact = match exact {
             Some(exact) if !choice.per_key => {
                 repository.preamble(&generation, exact.last_segment).await?.progress.keyspaces
@@ -127,6 +143,8 @@ impl RestorePlan {
         let overtaken = Box::pin(find_overtaken(repository, generation.number, &progress, choice)).await;
         let mut keyspaces = BTreeMap::new();
         let mut lacking = Lacking::new();
+        // The header has the definitions, and the preamble the IDs and points, in the same order. The header
+        // is rebuilt without the keyspaces that another plan must restore.
         for (saved, known) in std::mem::take(&mut header.keyspaces).into_iter().zip(&progress.keyspaces) {
             if only.is_some_and(|only| !only.contains_key(&known.id)) {
                 continue;
@@ -181,6 +199,7 @@ impl RestorePlan {
 impl KeyspacePoint {
     /// Whether a segment's items of this keyspace belong to the point.
     pub fn includes(&self, segment: &Preamble) -> bool {
+        // A point builds on all earlier rounds, but never on an earlier exact point.
         if segment.number < self.point.first_segment {
             return segment.kind == SegmentKind::Round;
         }
@@ -302,6 +321,7 @@ pub(super) async fn newest_access(
                 Some(access) if access.segment == number => {
                     return Ok(Some(header_of(&segment, identities).await?.access));
                 }
+                // This segment's writer could not read the rules. It names the last segment that has them.
                 earlier => earlier.map_or(0, |access| access.segment),
             },
             Err(SegmentError::Unreadable(failure)) => return Err(failure),
