@@ -16,12 +16,17 @@ jobs:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-latest
     timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        # Together they run all of `.ci/run`, which the tests in .ci/plan check.
+        job: [languages, lints, tests, cluster, scripts]
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --component clippy,rustfmt && rustup default 1.95
       # For Deno, which checks the console, and the tools that check the Helm chart.
       - uses: mamba-org/setup-micromamba@v2
-      - run: .ci/run
+      - run: .ci/run --job ${{ matrix.job }}
 
   # For development only. The benchmarks and the scripts in .ci need Linux.
   macos:
