@@ -1,9 +1,11 @@
 //! Every released command, flag, exit status, route, JSON field, metric, Redis command and chart value still
 //! exists.
 //!
-//! A release's `interface.txt` has one line per item, generated from its binary. This test generates the same
-//! list from the current build, and checks that it covers every released line. `ANSER_RELEASE=0.2.0 cargo
-//! test-all --test releases interface` writes the list for a new release.
+//! The newest release's `interface.txt` has one line per item, generated from its binary. This test generates
+//! the same list from the current build, and checks that it covers every released line. Older lists are not
+//! kept: each release has passed this test, so its list is at least as strict as its predecessor's.
+//!
+//! `ANSER_RELEASE=0.7.0 cargo test-all --test releases interface` writes the list for a new release.
 
 mod api;
 mod chart;

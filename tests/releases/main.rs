@@ -1,9 +1,9 @@
 //! Backward compatibility with every release: commands, HTTP endpoints, stored data, settings and the SDK.
 //!
-//! Each release has an immutable directory here, with `interface.txt` (everything that scripts and dashboards
-//! can rely on), `data.tar.gz` (a cluster directory that it wrote), `sdk.rs` (a program that uses its SDK)
-//! and `node.toml` (all its settings). CONTRIBUTING.md explains how to add a release. Mixed-version clusters
-//! are tested by `replace_nodes.py`, which is run before each release.
+//! Each release has an immutable directory here, with `data.tar.gz` (a cluster directory that it wrote),
+//! `sdk.rs` (a program that uses its SDK) and `node.toml` (all its settings). The newest also has
+//! `interface.txt` (everything that scripts and dashboards can rely on). CONTRIBUTING.md explains how to add
+//! a release. Mixed-version clusters are tested by `replace_nodes.py`, which is run before each release.
 
 // Tests report failures by panicking, in helper functions too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
