@@ -1,18 +1,13 @@
-//! Sample data for the microbenchmarks, with 16-byte keys and 100-byte values.
+//! Sample data for the microbenchmark, with 16-byte keys and 100-byte values.
 
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
-use anser_model::state::{Supersedes, VersionBody, Write};
-use anser_model::{
-    ClusterId, DirectoryId, DotAuthor, Hlc, InstanceId, Key, KeyState, KeyspaceId, Member, NodeId, RequestId,
-};
+use anser_model::{ClusterId, DirectoryId, Hlc, Key, Member, NodeId, RequestId};
 use bytes::Bytes;
 
 /// The length of every value.
-pub const VALUE_BYTES: usize = 100;
+const VALUE_BYTES: usize = 100;
 /// The fixed wall-clock time, in milliseconds since the Unix epoch.
 pub const WALL_MS: u64 = 1_760_000_000_000;
-/// The ID of the default keyspace.
-pub const KEYSPACE: KeyspaceId = KeyspaceId(1);
 /// The writer ID in every request ID.
 const WRITER: u128 = 0x5eed;
 
@@ -37,11 +32,6 @@ pub fn member(n: u16) -> Member {
     Member { node: node(n), folder: DirectoryId(node(n).0) }
 }
 
-/// The dot author of the `n`-th node's replica.
-pub fn author(n: u16) -> DotAuthor {
-    DotAuthor { node: node(n), life: InstanceId(u64::from(n) + 1) }
-}
-
 /// The ID of the `n`-th request.
 pub fn rid(n: u64) -> RequestId {
     RequestId { writer: WRITER, seq: n }
@@ -50,25 +40,6 @@ pub fn rid(n: u64) -> RequestId {
 /// The client's timestamp for the `n`-th request, distinct for each `n`.
 pub fn issued(n: u64) -> Hlc {
     Hlc(Hlc::from_ms(WALL_MS).0 + n)
-}
-
-/// The `n`-th write, which supersedes all versions on the minting replica.
-pub fn write(n: u64) -> Write {
-    Write {
-        rid: rid(n),
-        issued: issued(n),
-        expires: None,
-        body: VersionBody::Value(value()),
-        seen: Supersedes::Present,
-        retry: false,
-    }
-}
-
-/// The state of a key after one write, minted by the `n`-th node.
-pub fn state(n: u16) -> KeyState {
-    let mut state = KeyState::default();
-    state.mint(author(n), 1, &write(u64::from(n))).unwrap();
-    state
 }
 
 /// A roster of `nodes` nodes, spread over `dcs` data centres of ten zones each.

@@ -1,6 +1,5 @@
 //! The parts that several benchmarks share. `benches/methods.md` lists the benchmarks.
 
-pub mod commit_log;
 pub mod cpu;
 pub mod disk;
 pub mod link;
