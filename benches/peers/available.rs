@@ -1,13 +1,13 @@
-//! Compares an available keyspace with Redis, Dynomite and Kvrocks: all stores hold the same data, and take
-//! turns at each row. Markdown tables go to stdout, and progress to stderr.
+//! Compares an available keyspace with Redis and Dynomite: all stores hold the same data, and take turns at
+//! each row. Markdown tables go to stdout, and progress to stderr.
 //!
 //! Run with `cargo measure peers -- available`, or select rows by any part of their names:
 //! `cargo measure peers -- lone large/put`. `available/rows.rs` defines the rows. On two cores, allow two
 //! hours for four builds of Anser, most of it to load the data. The YCSB rows need 10 GB of memory for Redis
 //! and Dynomite, and 8 GB of disk space per cluster.
 //!
-//! `BENCH_STORES` chooses the stores; the default is `anser,redis,dynomite,kvrocks,etcd`. `BENCH_KEYS` limits
-//! the loaded keys. `BENCH_SECONDS` sets the duration of a turn in every row.
+//! `BENCH_STORES` chooses the stores; the default is `anser,redis,dynomite,etcd`. `BENCH_KEYS` limits the
+//! loaded keys. `BENCH_SECONDS` sets the duration of a turn in every row.
 //!
 //! # Method
 //!
@@ -31,7 +31,6 @@
 //! - Verification. Values are incompressible, and differ for each key and write. An error, or a wrong or
 //!   stale value, fails the run, but only after the tables are complete.
 
-pub mod compaction;
 mod report;
 mod rows;
 pub mod settings;
@@ -103,11 +102,6 @@ async fn load(data: &DataSet, with_in_memory: bool, settings: &Settings) -> Vec<
     if with_in_memory && settings.has_dynomite {
         clusters.extend(Cluster::dynomite(&Network::Loopback).await.map(|cluster| (cluster.name(), cluster)));
     }
-    if let (true, (_, Cluster::Anser(anser))) = (settings.has_kvrocks, &clusters[0]) {
-        let [targets] = anser.metrics(["anser_memory_target_bytes"]);
-        let memory_bytes = targets.expect("the nodes report their memory target") as u64 / u64::from(NODES);
-        clusters.extend(Cluster::kvrocks(memory_bytes).await.map(|cluster| (cluster.name(), cluster)));
-    }
     let in_memory = clusters.iter().filter(|(_, cluster)| cluster.data_directory().is_none()).count();
     let keys = if settings.is_test { TEST_SIZE } else { data.keys.min(settings.keys_max) };
     let cluster_bytes = keys * data.value_bytes as u64 * u64::from(NODES);
@@ -149,7 +143,7 @@ fn strategies(cluster: &Cluster, data: &DataSet, row: &WorkloadRow) -> &'static 
         _ if row.has_many_clients || row.in_flight == 1 => &[("", false)],
         Cluster::Anser(_) => &[("", true)],
         Cluster::Redis(_) if data.value_bytes < LARGE_VALUE_BYTES => &BOTH[..1],
-        Cluster::Redis(_) | Cluster::Dynomite(_) | Cluster::Kvrocks(_) => BOTH,
+        Cluster::Redis(_) | Cluster::Dynomite(_) => BOTH,
     }
 }
 

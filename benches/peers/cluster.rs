@@ -1,7 +1,6 @@
 //! A common interface to the servers and clients of the compared available stores.
 
 use crate::dynomite::{Dynomite, DynomiteClient};
-use crate::kvrocks;
 use crate::network::Network;
 use crate::redis::{self, Redis, RedisClient};
 use crate::resp::Connection;
@@ -17,7 +16,6 @@ pub enum Cluster {
     Anser(Servers),
     Redis(Redis),
     Dynomite(Dynomite),
-    Kvrocks(Redis),
 }
 
 /// A client that shares no connection or socket with another, like a separate process.
@@ -28,15 +26,6 @@ pub enum Client {
 }
 
 impl Cluster {
-    /// Starts Anser and every installed in-memory peer.
-    pub async fn all() -> Vec<Cluster> {
-        let anser = Cluster::Anser(Servers::start());
-        [Some(anser), Cluster::redis(&Network::Loopback).await, Cluster::dynomite(&Network::Loopback).await]
-            .into_iter()
-            .flatten()
-            .collect()
-    }
-
     /// Starts Redis, or prints a note if it is not installed.
     pub async fn redis(network: &Network) -> Option<Cluster> {
         let Some(program) = Redis::program() else {
@@ -57,20 +46,10 @@ impl Cluster {
         Some(Cluster::Dynomite(Dynomite::start(&program, &redis, network).await))
     }
 
-    /// Starts Kvrocks with this much memory per server, or prints a note if it is not installed.
-    pub async fn kvrocks(memory_bytes: u64) -> Option<Cluster> {
-        let Some(program) = kvrocks::program() else {
-            eprintln!("skipping Kvrocks: install conda-forge's `kvrocks`, and set BENCH_KVROCKS to its path");
-            return None;
-        };
-        Some(Cluster::Kvrocks(kvrocks::start(&program, memory_bytes).await))
-    }
-
     /// The directory of all servers, for a store that serves its data from disk.
     pub fn data_directory(&self) -> Option<&Path> {
         match self {
             Cluster::Anser(servers) => Some(servers.directory()),
-            Cluster::Kvrocks(kvrocks) => Some(kvrocks.directory()),
             Cluster::Redis(_) | Cluster::Dynomite(_) => None,
         }
     }
@@ -82,7 +61,6 @@ impl Cluster {
             Cluster::Redis(redis) if redis.is_valkey => "Valkey",
             Cluster::Redis(_) => "Redis",
             Cluster::Dynomite(_) => "Dynomite",
-            Cluster::Kvrocks(_) => "Kvrocks",
         }
     }
 
@@ -90,7 +68,7 @@ impl Cluster {
     pub fn pids(&self) -> Vec<u32> {
         match self {
             Cluster::Anser(servers) => servers.pids().to_vec(),
-            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => redis.pids(),
+            Cluster::Redis(redis) => redis.pids(),
             Cluster::Dynomite(dynomite) => dynomite.pids(),
         }
     }
@@ -104,7 +82,7 @@ impl Cluster {
     pub fn monitors(&self) -> &[Connection] {
         match self {
             Cluster::Anser(_) => &[],
-            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => &redis.monitors,
+            Cluster::Redis(redis) => &redis.monitors,
             Cluster::Dynomite(dynomite) => &dynomite.monitors,
         }
     }
@@ -120,7 +98,7 @@ impl Cluster {
     pub fn redis_port(&self, node: usize) -> u16 {
         match self {
             Cluster::Anser(servers) => servers.redis_port(node),
-            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => redis.port,
+            Cluster::Redis(redis) => redis.port,
             Cluster::Dynomite(dynomite) => dynomite.port(node),
         }
     }
@@ -136,7 +114,7 @@ impl Cluster {
                     .with_timeout(crate::REQUEST_TIMEOUT);
                 Client::Anser(client, keyspace)
             }
-            Cluster::Redis(redis) | Cluster::Kvrocks(redis) => Client::Redis(redis.client().await),
+            Cluster::Redis(redis) => Client::Redis(redis.client().await),
             Cluster::Dynomite(dynomite) => Client::Dynomite(dynomite.client().await),
         }
     }

@@ -1,9 +1,8 @@
-//! Runs the same `redis-benchmark` commands on the Redis gateway and on the other stores, and measures how
-//! the cost of an update grows with the size of its collection.
+//! Measures with `redis-benchmark` how the cost of an update through the Redis gateway grows with the size of
+//! its collection.
 //!
-//! `redis-benchmark` connects to one node, so each round uses the next one.
-//!
-//! Run with `cargo measure peers -- gateway`; `strings` or `collections` selects one half.
+//! Run with `cargo measure peers -- collections`. `redis-benchmark` connects to one node, so each round uses
+//! the next one.
 
 use crate::cluster::Cluster;
 use crate::redis_benchmark::{Figures, RedisBenchmark};
@@ -11,16 +10,6 @@ use crate::table::{self, Measurement};
 use anser_benches::cpu::{self, Cpu};
 use anser_benches::servers::Servers;
 
-/// The number of keys of the workloads with random keys.
-const KEYS: &str = "20000";
-/// The name, options and requests per turn of each workload without pipelines. `SET` must precede `GET`.
-const WORKLOADS: [(&str, &[&str], u64); 4] = [
-    ("SET", &["-t", "set", "-r", KEYS], 20_000),
-    ("GET", &["-t", "get", "-r", KEYS], 40_000),
-    ("SET of one key", &["-t", "set"], 20_000),
-    ("INCR of one key", &["-t", "incr"], 20_000),
-];
-const PIPELINE_DEPTHS: [u64; 2] = [1, 16];
 const ELEMENTS: [u64; 3] = [10, 1_000, 10_000];
 /// The fields that one command adds while a hash is filled.
 const FILL_BATCH: u64 = 1_000;
@@ -28,7 +17,7 @@ const FILL_BATCH: u64 = 1_000;
 /// The `redis-benchmark` program, and the size of a run.
 pub struct Benchmark {
     program: RedisBenchmark,
-    /// Measured turns per store and workload, after one warm-up turn.
+    /// Measured turns per workload, after one warm-up turn.
     rounds: usize,
     /// The factor by which turns are shortened.
     divisor: u64,
@@ -42,26 +31,9 @@ impl Benchmark {
         Some(Benchmark { program, rounds, divisor })
     }
 
-    /// Compares the stores on strings and counters.
-    pub async fn compare(&self) {
-        let stores = Cluster::all().await;
-        println!("redis-benchmark -c 64 -d 100; medians of {} turns", self.rounds);
-        table::print_head();
-        for depth in PIPELINE_DEPTHS {
-            for (name, options, requests) in WORKLOADS {
-                let depth_text = depth.to_string();
-                let requests = requests * depth.isqrt();
-                let options = [&["-c", "64", "-d", "100", "-P", &depth_text], options].concat();
-                let rows = self.medians(&stores, requests, &options).await;
-                table::print(&format!("{name}, -P {depth}"), &rows);
-            }
-        }
-        println!("targets for the ops/s ratio to Dynomite: GET 1, SET 0.8, INCR of one key 1");
-    }
-
     /// Overwrites and reads random fields of hashes whose elements have 20 bytes.
     pub async fn collections(&self) {
-        let stores = [Cluster::Anser(Servers::start())];
+        let store = Cluster::Anser(Servers::start());
         table::print_head();
         for elements in ELEMENTS {
             let key = format!("hash:{elements}");
@@ -72,7 +44,7 @@ impl Benchmark {
                     (first..elements.min(first + FILL_BATCH)).map(|field| format!("{field:012}")).collect();
                 let pairs = fields.iter().flat_map(|field| [field.as_str(), "12345678"]);
                 let command: Vec<&str> = ["-c", "1", "HSET", &key].into_iter().chain(pairs).collect();
-                self.turn(&stores[0], 0, 1, &command).await;
+                self.turn(&store, 0, 1, &command).await;
             }
             let write = ["HSET", &key, "__rand_int__", "87654321"];
             let read = ["HGET", &key, "__rand_int__"];
@@ -80,25 +52,19 @@ impl Benchmark {
                 [(&write[..], "1", 300), (&write, "64", 6_000), (&read, "1", 1_000)]
             {
                 let options = [&["-c", clients, "-r", &range], command].concat();
-                let rows = self.medians(&stores, requests, &options).await;
+                let rows = [(store.name(), self.medians(&store, requests, &options).await)];
                 table::print(&format!("{} on {elements} elements, -c {clients}", command[0]), &rows);
             }
         }
     }
 
-    /// Runs a workload on the stores in turn.
-    async fn medians(&self, stores: &[Cluster], requests: u64, options: &[&str]) -> Vec<(&str, Measurement)> {
-        let mut turns = vec![Vec::new(); stores.len()];
+    /// Runs the turns of a workload. The first is a warm-up.
+    async fn medians(&self, store: &Cluster, requests: u64, options: &[&str]) -> Measurement {
+        let mut turns = Vec::new();
         for round in 0..=self.rounds {
-            for (store, turns) in stores.iter().zip(&mut turns) {
-                turns.push(self.turn(store, round, requests / self.divisor, options).await);
-            }
+            turns.push(self.turn(store, round, requests / self.divisor, options).await);
         }
-        stores
-            .iter()
-            .zip(turns)
-            .map(|(store, turns)| (store.name(), Measurement::medians(&turns[1..])))
-            .collect()
+        Measurement::medians(&turns[1..])
     }
 
     async fn turn(&self, store: &Cluster, round: usize, requests: u64, options: &[&str]) -> Measurement {

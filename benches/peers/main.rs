@@ -1,11 +1,11 @@
 //! Compares Anser with other stores by running the same workloads on each in turn, on this machine: an
-//! available keyspace with Redis, Dynomite and Kvrocks, and a linearizable keyspace with etcd.
+//! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
 //!
 //! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its rows,
-//! `linearizable`, `throughput`, `failover`, `gateway`, `strings`, `collections`, `compaction`, `overload`,
-//! `idle`, `stutter`, `spread`, `poisson`, `zones` or `sync`. Each part's module describes its method. Except
-//! in `sync`, each store has three servers that sync their logs before replying, and acknowledges a put once
-//! two servers have it. Compare only ratios within one run; targets are printed but not enforced.
+//! `linearizable`, `throughput`, `failover`, `collections`, `overload`, `spread` or `zones`. Each part's
+//! module describes its method. Each store has three servers that sync their logs before replying, and
+//! acknowledges a put once two servers have it. Compare only ratios within one run; targets are printed but
+//! not enforced.
 
 mod available;
 mod cluster;
@@ -14,7 +14,6 @@ mod etcd;
 mod failover;
 mod gateway;
 mod grpc;
-mod kvrocks;
 mod latency;
 mod ledger;
 mod linearizable;
@@ -25,7 +24,6 @@ mod redis;
 mod redis_benchmark;
 mod resp;
 mod store;
-mod stutter;
 mod table;
 
 use anser_benches::cpu::{self, Cpu};
@@ -98,16 +96,12 @@ fn main() {
     anser_testkit::block_on(async {
         available::compare().await;
         latency::compare().await;
-        available::compaction::run().await;
         // A turn spans many of etcd's backend commits, which are 100 ms apart.
         if let Some(sizes) = Sizes::of("peers/linearizable/throughput", Duration::from_millis(1_500)) {
             let workloads = LINEARIZABLE_OPERATIONS
                 .map(|operation| Workload { operation, outstanding: LINEARIZABLE_OUTSTANDING });
             compare(Store::linearizable().await, &workloads, &sizes).await;
             println!("targets for the ops/s ratio: put 1, overwrite 2, hot key 1, get 3, transaction 1");
-        }
-        if let Some(benchmark) = gateway_benchmark("peers/gateway/strings") {
-            benchmark.compare().await;
         }
         if let Some(benchmark) = gateway_benchmark("peers/gateway/collections") {
             benchmark.collections().await;
@@ -118,12 +112,6 @@ fn main() {
             Mode::Test => failover::compare(Schedule::TEST).await,
         }
         overload::run_selected().await;
-        overload::idle::run().await;
-        match Mode::of("peers/stutter") {
-            Mode::Skip => {}
-            Mode::Measure => stutter::run(stutter::Plan::FULL).await,
-            Mode::Test => stutter::run(stutter::Plan::TEST).await,
-        }
     });
 }
 

@@ -37,7 +37,6 @@
 //!   exits fails the run. A missed target does not fail it.
 
 mod generator;
-pub mod idle;
 mod phase;
 mod pool;
 mod scenario;

@@ -12,7 +12,6 @@ use crate::program;
 use crate::resp::{Connection, Reply};
 use anser_testkit::{Running, free_port};
 use bytes::Bytes;
-use futures_util::future::{Either, Ready, ready};
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -26,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The most puts that share a `WAIT`.
 const BATCH_MAX: usize = 1_024;
 
-/// Three servers of Redis, or of a store with its commands.
+/// Three servers of Redis or Valkey.
 pub struct Redis {
     servers: Vec<Running>,
     /// A connection to each server, for `INFO`.
@@ -35,15 +34,7 @@ pub struct Redis {
     pub port: u16,
     /// Valkey also installs itself as `redis-server`.
     pub is_valkey: bool,
-    wait: Wait,
-    directory: TempDir,
-}
-
-/// When a client sends the `WAIT` for a batch of puts.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Wait {
-    Pipelined,
-    AfterReplies,
+    _directory: TempDir,
 }
 
 /// A client of the primary. Puts have their own connection, since `WAIT` blocks later commands.
@@ -82,17 +73,6 @@ impl Redis {
             }
             servers.push(server(program, directory.path(), port + node, &options));
         }
-        Redis::once_replicating(servers, port, directory, Wait::Pipelined, network).await
-    }
-
-    /// Waits until a write to the primary at `port` reaches the replicas at the next two ports.
-    pub async fn once_replicating(
-        servers: Vec<Running>,
-        port: u16,
-        directory: TempDir,
-        wait: Wait,
-        network: &Network,
-    ) -> Redis {
         let mut monitors: Vec<Connection> = Vec::new();
         for node in 0..3 {
             let _zone = network.enter(node);
@@ -105,12 +85,7 @@ impl Redis {
         .await;
         let about = monitors[0].ask(&[b"INFO", b"server"]).await.unwrap().unwrap();
         let is_valkey = String::from_utf8_lossy(&about).contains("valkey_version:");
-        Redis { servers, monitors, port, is_valkey, wait, directory }
-    }
-
-    /// The directory that holds the files of all servers.
-    pub fn directory(&self) -> &Path {
-        self.directory.path()
+        Redis { servers, monitors, port, is_valkey, _directory: directory }
     }
 
     /// The IDs of the server processes.
@@ -121,7 +96,7 @@ impl Redis {
     /// Connects a new client.
     pub async fn client(&self) -> RedisClient {
         let (puts, waiting) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(write_batches(connect(self.port).await, waiting, self.wait));
+        tokio::task::spawn_local(write_batches(connect(self.port).await, waiting));
         RedisClient { gets: connect(self.port).await, puts }
     }
 }
@@ -140,16 +115,11 @@ impl RedisClient {
 }
 
 /// Sends all waiting puts as a pipeline, followed by one `WAIT`, until the client is dropped.
-async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedReceiver<Put>, wait: Wait) {
+async fn write_batches(connection: Connection, mut waiting: mpsc::UnboundedReceiver<Put>) {
     let mut batch = Vec::new();
     while waiting.recv_many(&mut batch, BATCH_MAX).await > 0 {
         let set = |put: &Put| connection.ask(&[b"SET", put.key.as_bytes(), &put.value]);
-        let mut replies: Vec<_> = batch.iter().map(set).map(Either::<_, Ready<Reply>>::Left).collect();
-        if wait == Wait::AfterReplies
-            && let Some(last) = replies.pop()
-        {
-            replies.push(Either::Right(ready(last.await)));
-        }
+        let replies: Vec<_> = batch.iter().map(set).collect();
         let replicated = wait_for_replica(&connection).await;
         // Tokio would otherwise interrupt this loop, and split the next batch.
         tokio::task::unconstrained(async {

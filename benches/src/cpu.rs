@@ -61,18 +61,6 @@ impl Cpu {
     }
 }
 
-/// The CPU time of the running threads whose names start with `prefix`. Unlike a [`Cpu`], it is not rounded
-/// to ticks.
-pub fn of_threads(pids: &[u32], prefix: &str) -> Duration {
-    let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten());
-    let nanoseconds = threads.filter_map(|thread| {
-        let read = |file: &str| fs::read_to_string(thread.path().join(file)).ok();
-        read("comm").filter(|name| name.starts_with(prefix))?;
-        read("schedstat")?.split(' ').next()?.parse::<u64>().ok()
-    });
-    Duration::from_nanos(nanoseconds.sum())
-}
-
 /// The CPU time of the calling thread.
 pub fn of_this_thread() -> Duration {
     Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime)).unwrap()

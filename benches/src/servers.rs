@@ -2,7 +2,7 @@
 
 use crate::cpu::{self, Cpu};
 use anser_client::Client;
-use anser_testkit::{Paused, Setup, Signal, TestCluster, TestNode, signal};
+use anser_testkit::{Setup, Signal, TestCluster, TestNode, signal};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -70,11 +70,6 @@ impl Servers {
     /// Kills a node with SIGKILL. It is not restarted.
     pub fn kill(&self, node: u16) {
         signal(self.pids[usize::from(node)], Signal::KILL);
-    }
-
-    /// Suspends a node until the result is dropped.
-    pub fn pause(&self, node: usize) -> Paused {
-        self.cluster.nodes[node].pause()
     }
 
     /// The port of a node's HTTP API. Any number selects a node.

@@ -36,7 +36,7 @@ pub struct Background {
 /// The turns of one store with one client strategy.
 pub struct Line {
     pub name: String,
-    /// `Anser`, `Redis`, `Valkey`, `Dynomite` or `Kvrocks`.
+    /// `Anser`, `Redis`, `Valkey` or `Dynomite`.
     pub store: &'static str,
     pub turns: Vec<Turn>,
 }
@@ -134,25 +134,24 @@ pub fn print_ratios(results: &[(WorkloadRow, Vec<Line>)]) {
         at_full_speed.filter(|(_, lines)| lines.iter().any(|line| line.store != "Anser")).peekable();
     if compared.peek().is_some() {
         println!(
-            "\n| row | store | relative to Dynomite's best | target | to {redis}'s best | \
-             to Kvrocks's best |\n\
-             |---|---|---|---|---|---|"
+            "\n| row | store | relative to Dynomite's best | target | to {redis}'s best |\n\
+             |---|---|---|---|---|"
         );
     }
     for (row, lines) in compared {
-        let peers = ["Dynomite", redis, "Kvrocks"].map(|store| {
+        let peers = ["Dynomite", redis].map(|store| {
             let own = lines.iter().filter(|line| line.store == store);
             own.max_by(|a, b| a.per_second().total_cmp(&b.per_second()))
         });
         for (place, line) in lines.iter().filter(|line| line.store == "Anser").enumerate() {
-            let [dynomite, redis, kvrocks] =
+            let [dynomite, redis] =
                 peers.map(|peer| peer.map_or_else(|| "-".into(), |peer| line.ratio_to(peer)));
             let (name, target) = match place {
                 0 => (format!(" `{}`", row.name), row.target),
                 _ => (String::new(), None),
             };
             let target = cell(target, |target| format!("{target:.2}"));
-            println!("|{name} | {} | {dynomite} | {target} | {redis} | {kvrocks} |", line.name);
+            println!("|{name} | {} | {dynomite} | {target} | {redis} |", line.name);
         }
     }
 }

@@ -11,8 +11,8 @@ use crate::ledger::mix;
 use anser_cli::zipfian::{Zipfian, scramble};
 
 /// The smallest memory limit that a node accepts.
-pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
-pub const YCSB_VALUE_BYTES: usize = 1_000;
+const MEMORY_BYTES_MIN: u64 = 128 << 20;
+const YCSB_VALUE_BYTES: usize = 1_000;
 
 /// Rows that share one cluster per store. Gets precede puts, so that every store serves them from equal data.
 pub struct DataSet {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-const STORES: [&str; 5] = ["anser", "redis", "dynomite", "kvrocks", "etcd"];
+const STORES: [&str; 4] = ["anser", "redis", "dynomite", "etcd"];
 const TURNS_DEFAULT: u64 = 5;
 
 /// The size and the participants of a run.
@@ -21,7 +21,6 @@ pub struct Settings {
     pub variants: Vec<Variant>,
     pub has_redis: bool,
     pub has_dynomite: bool,
-    pub has_kvrocks: bool,
     pub has_etcd: bool,
 }
 
@@ -41,7 +40,7 @@ impl Settings {
         let stores: Vec<&str> = stores.split(',').map(str::trim).collect();
         assert!(
             stores.contains(&"anser") && stores.iter().all(|store| STORES.contains(store)),
-            "BENCH_STORES must list anser, and may add redis, dynomite, kvrocks and etcd, separated by commas"
+            "BENCH_STORES must list anser, and may add redis, dynomite and etcd, separated by commas"
         );
         let count = |name: &str| {
             let count = variable(name)?.parse::<u64>().ok().filter(|count| *count > 0);
@@ -62,7 +61,6 @@ impl Settings {
             variants,
             has_redis: stores.contains(&"redis"),
             has_dynomite: stores.contains(&"dynomite"),
-            has_kvrocks: stores.contains(&"kvrocks"),
             has_etcd: stores.contains(&"etcd"),
         }
     }

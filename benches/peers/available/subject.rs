@@ -26,8 +26,6 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// After a turn, its last writes and an even sample of the rest are read back, each this many per request in
 /// flight.
 const READ_BACK_EACH: usize = 2;
-/// Kvrocks is loaded through many clients, since it is much slower with one pipeline.
-const KVROCKS_LOADERS_MAX: u64 = 128;
 /// Well below the time without writes after which a shard starts its idle compaction.
 const TRICKLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Enough keys to reach every shard, far above those of the ledger.
@@ -37,7 +35,7 @@ const TRICKLE_KEYS: std::ops::Range<u64> = 90_000_000_000..90_000_000_064;
 pub struct Subject {
     pub name: String,
     pub cluster: Cluster,
-    pub ledger: Rc<Ledger>,
+    ledger: Rc<Ledger>,
     /// The number of loaded keys.
     keys: u64,
     /// The position in the sequence of requests, so that a turn does not repeat the previous one.
@@ -109,12 +107,7 @@ impl Subject {
         let ledger = Rc::new(Ledger::new(value_bytes));
         let subject =
             Subject { name: name.into(), cluster, ledger, keys, position: Cell::new(0), _trickle: tasks };
-        let clients = match &subject.cluster {
-            Cluster::Kvrocks(_) => {
-                Clients::connect(&subject.cluster, in_flight.min(KVROCKS_LOADERS_MAX), false).await
-            }
-            cluster => Clients::connect(cluster, in_flight, true).await,
-        };
+        let clients = Clients::connect(&subject.cluster, in_flight, true).await;
         while subject.ledger.keys() < keys {
             let length = Length::at_full_speed(Duration::from_secs(10), keys - subject.ledger.keys());
             let (run, _) = subject.run(&clients, length, |_| Request::Insert).await;
@@ -228,10 +221,6 @@ impl Subject {
             Cluster::Redis(_) | Cluster::Dynomite(_) => {
                 [None, redis::info(self.cluster.monitors(), "persistence", "aof_rewrites").await]
             }
-            Cluster::Kvrocks(kvrocks) => [
-                redis::info(&kvrocks.monitors, "rocksdb", "flush_count").await,
-                redis::info(&kvrocks.monitors, "rocksdb", "compaction_count").await,
-            ],
         };
         let read_bytes: Option<u64> = self.cluster.pids().into_iter().map(memory::device_read_bytes).sum();
         Background { flushes, compactions, read_bytes: read_bytes.map(|bytes| bytes as f64) }
@@ -239,7 +228,7 @@ impl Subject {
 }
 
 /// Executes and verifies a request. Returns the key, if it was written.
-pub async fn execute(client: &Client, ledger: &Ledger, request: Request) -> Result<Option<u64>, String> {
+async fn execute(client: &Client, ledger: &Ledger, request: Request) -> Result<Option<u64>, String> {
     let key = match request {
         Request::Get(key) => {
             let read = ledger.read(key);

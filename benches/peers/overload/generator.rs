@@ -172,7 +172,7 @@ impl Generator {
 }
 
 /// Connects enough clients for this many connections in total, each to every node.
-pub async fn connect_clients(servers: &Servers, connections: usize) -> Vec<Client> {
+async fn connect_clients(servers: &Servers, connections: usize) -> Vec<Client> {
     let count = connections.div_ceil(usize::from(NODES));
     let mut clients = Vec::new();
     while clients.len() < count {
