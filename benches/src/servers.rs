@@ -33,19 +33,10 @@ impl Servers {
 
     /// The same with another binary or environment.
     pub fn start_with(command: Command) -> Servers {
-        // A restart would hide a node crash.
-        Servers::launch(command, &["--no-restart"])
-    }
-
-    /// Starts a cluster of one node.
-    pub fn start_single(command: Command) -> Servers {
-        Servers::launch(command, &["--no-restart", "--nodes", "1"])
-    }
-
-    fn launch(command: Command, words: &'static [&'static str]) -> Servers {
         // The system's temporary directory may be in memory.
         let dir = tempfile::tempdir_in(built_binary().parent().unwrap()).unwrap();
-        let setup = Setup { words, ..Setup::default() };
+        // A restart would hide a node crash.
+        let setup = Setup { words: &["--no-restart"], ..Setup::default() };
         let cluster = Box::new(TestCluster::launch(command, dir, setup));
         Servers { pids: cluster.pids(), cluster }
     }

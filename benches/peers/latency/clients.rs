@@ -11,7 +11,7 @@ use crate::redis;
 use crate::resp::{Connection, Reply};
 use anser_benches::cpu::Cpu;
 use anser_benches::load::{key, value};
-use anser_benches::servers::{NODES, Servers};
+use anser_benches::servers::NODES;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -20,7 +20,6 @@ use tokio::sync::Semaphore;
 /// The running servers of a store, which are stopped on drop.
 pub enum Deployment {
     Cluster(Cluster),
-    Single(Servers),
     Zoned(ZonedNodes),
     Etcd(Etcd),
 }
@@ -37,7 +36,7 @@ pub struct ClientPool {
 
 impl Deployment {
     pub fn is_anser(&self) -> bool {
-        matches!(self, Deployment::Cluster(Cluster::Anser(_)) | Deployment::Single(_) | Deployment::Zoned(_))
+        matches!(self, Deployment::Cluster(Cluster::Anser(_)) | Deployment::Zoned(_))
     }
 
     pub fn supports(&self, action: Action) -> bool {
@@ -52,18 +51,9 @@ impl Deployment {
     pub fn cpu(&self) -> Cpu {
         match self {
             Deployment::Cluster(cluster) => cluster.cpu(),
-            Deployment::Single(servers) => servers.cpu(),
             Deployment::Zoned(nodes) => Cpu::of_all(&nodes.pids()),
             Deployment::Etcd(etcd) => Cpu::of_all(&etcd.pids()),
         }
-    }
-
-    /// The total seconds and the number of a single node's group commits. Zero for other deployments.
-    pub fn commits(&self) -> [f64; 2] {
-        let Deployment::Single(servers) = self else { return [0.0; 2] };
-        servers
-            .metrics(["anser_commit_seconds_sum", "anser_commit_seconds_count"])
-            .map(Option::unwrap_or_default)
     }
 
     fn has_primary(&self) -> bool {
@@ -79,7 +69,6 @@ impl ClientPool {
         for node in (0..nodes).cycle().take(count as usize) {
             let port = match &**deployment {
                 Deployment::Cluster(cluster) => cluster.redis_port(usize::from(node)),
-                Deployment::Single(servers) => servers.redis_port(0),
                 Deployment::Zoned(zoned) => zoned.port,
                 Deployment::Etcd(_) => break,
             };

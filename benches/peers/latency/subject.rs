@@ -3,9 +3,8 @@
 //! `SET` writes the keys 0, 1, 2, ... `GET` reads the first of them, and `DEL` deletes the later ones.
 
 use super::clients::{ClientPool, Deployment};
-use super::poisson;
 use super::report::TimedTurn;
-use super::rows::{Action, Arrivals, LatencyRow, MANY, MANY_CLIENTS};
+use super::rows::{Action, LatencyRow, MANY_CLIENTS};
 use crate::REPLY_TIMEOUT;
 use crate::network::Network;
 use anser_benches::cpu;
@@ -16,8 +15,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// The clients of an open loop. If all are busy, a request waits, which counts as latency.
-const OPEN_LOOP_CLIENTS: u64 = 192;
 /// A turn's CPU time lasts until the servers have been nearly idle for this time.
 const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -29,41 +26,17 @@ pub struct Contender<'a> {
     keys: u64,
     /// The number of requests so far.
     sent: RefCell<BTreeMap<Action, u64>>,
-    capacities: RefCell<BTreeMap<Action, f64>>,
 }
 
 impl<'a> Contender<'a> {
     pub fn new(name: String, deployment: Deployment, network: &'a Network, keys: u64) -> Contender<'a> {
-        Contender {
-            name,
-            deployment: Rc::new(deployment),
-            network,
-            keys,
-            sent: RefCell::default(),
-            capacities: RefCell::default(),
-        }
+        Contender { name, deployment: Rc::new(deployment), network, keys, sent: RefCell::default() }
     }
 
-    /// The throughput of a row's action with many clients. It is measured once.
-    pub async fn capacity(&self, row: &LatencyRow, time: Duration) -> f64 {
-        let known = self.capacities.borrow().get(&row.action).copied();
-        if let Some(capacity) = known {
-            return capacity;
-        }
-        let turn = self.turn(&LatencyRow { arrivals: MANY, ..*row }, None, time, 0).await;
-        assert_eq!(turn.run.failure, None, "{}: measuring the capacity failed", self.name);
-        self.capacities.borrow_mut().insert(row.action, turn.per_second());
-        turn.per_second()
-    }
-
-    /// Measures one turn. With a `rate`, it is an open loop, whose arrivals follow from `seed`.
-    pub async fn turn(&self, row: &LatencyRow, rate: Option<f64>, time: Duration, seed: u64) -> TimedTurn {
-        let in_flight = match row.arrivals {
-            Arrivals::Closed(in_flight) => in_flight,
-            Arrivals::PerSecond(_) | Arrivals::CapacityShare(_) => OPEN_LOOP_CLIENTS,
-        };
+    /// Measures one turn.
+    pub async fn turn(&self, row: &LatencyRow, time: Duration) -> TimedTurn {
         self.create_keys(row.action).await;
-        let count = in_flight.max(u64::from(NODES));
+        let count = row.in_flight.max(u64::from(NODES));
         let clients = ClientPool::connect(&self.deployment, self.network, count).await;
         // These writes warm up the connections, and keep Anser from starting its idle compaction.
         self.send_unmeasured(&clients, Action::Set, count.max(MANY_CLIENTS)).await;
@@ -72,25 +45,16 @@ impl<'a> Contender<'a> {
         let sequence = self.sequence(row.action);
         let pool = clients.clone();
         let operation = async move |n: u64| pool.execute(sequence.action, sequence.key(n)).await;
-        let [seconds_before, commits_before] = self.deployment.commits();
         let servers_before = self.deployment.cpu();
         let client_before = cpu::of_this_thread();
-        let (run, lag_us) = if let Some(rate) = rate {
-            let schedule = poisson::schedule(rate, time, seed);
-            let (run, lag_us) = self.bounded(time, poisson::run(schedule, operation)).await;
-            (run, Some(lag_us))
-        } else {
-            let end = Instant::now() + time;
-            let more = move |n: u64| n == 0 || (n < requests_max && Instant::now() < end);
-            (self.bounded(time, load::run(in_flight, more, operation)).await, None)
-        };
+        let end = Instant::now() + time;
+        let more = move |n: u64| n == 0 || (n < requests_max && Instant::now() < end);
+        let run = self.bounded(time, load::run(row.in_flight, more, operation)).await;
         let client_us = (cpu::of_this_thread() - client_before).as_secs_f64() * 1e6;
         cpu::settle_polling(SETTLE_INTERVAL, || self.deployment.cpu()).await;
         let servers_us = self.deployment.cpu().since(&servers_before).total_us();
-        let [seconds, commits] = self.deployment.commits();
-        let commit_ms = 1e3 * (seconds - seconds_before) / (commits - commits_before);
         self.sent.borrow_mut().insert(row.action, sequence.first + run.latency_us.len());
-        TimedTurn { run, lag_us, servers_us, client_us, commit_ms }
+        TimedTurn { run, servers_us, client_us }
     }
 
     /// Writes the keys that a turn needs, unless they exist.
