@@ -1,7 +1,6 @@
 //! The parts that several benchmarks share. `benches/methods.md` lists the benchmarks.
 
 pub mod cpu;
-pub mod disk;
 pub mod link;
 pub mod load;
 pub mod mode;

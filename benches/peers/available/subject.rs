@@ -8,12 +8,13 @@ use crate::cluster::{Client, Cluster};
 use crate::ledger::Ledger;
 use crate::{REPLY_TIMEOUT, redis};
 use anser_benches::cpu::Cpu;
-use anser_benches::disk;
 use anser_benches::load::{self, LoadResult, Pace};
 use anser_testkit::memory;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
@@ -30,6 +31,8 @@ const READ_BACK_EACH: usize = 2;
 const TRICKLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Enough keys to reach every shard, far above those of the ledger.
 const TRICKLE_KEYS: std::ops::Range<u64> = 90_000_000_000..90_000_000_064;
+/// The unit of a file's block count.
+const BLOCK_BYTES: u64 = 512;
 
 /// A running store.
 pub struct Subject {
@@ -162,7 +165,7 @@ impl Subject {
             client,
             peak_bytes: peaks.iter().sum(),
             largest_peak_bytes: peaks.into_iter().max().unwrap(),
-            disk_bytes: self.cluster.data_directory().map(disk::used_bytes),
+            disk_bytes: self.cluster.data_directory().map(used_bytes),
             background,
             failed: run.failed,
             failure: run.failure,
@@ -251,4 +254,16 @@ async fn trickle(client: Client) {
         // The turns report a cluster that fails.
         join_all(TRICKLE_KEYS.map(|key| client.put(key, Bytes::new()))).await;
     }
+}
+
+/// The space allocated to all files in and below a directory. Files may disappear meanwhile.
+fn used_bytes(directory: &Path) -> u64 {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+    entries
+        .map(|entry| match entry.metadata() {
+            Ok(metadata) if metadata.is_dir() => used_bytes(&entry.path()),
+            Ok(metadata) => metadata.blocks() * BLOCK_BYTES,
+            Err(_) => 0,
+        })
+        .sum()
 }

@@ -5,7 +5,6 @@ mod delete_keys;
 pub mod feed;
 pub mod keys;
 mod lines;
-mod quorum_advice;
 pub mod range;
 pub mod scan;
 pub mod types;

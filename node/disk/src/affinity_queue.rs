@@ -11,12 +11,14 @@
 //! - Waking readers through a pipe, which hints to the scheduler that the waker is about to sleep: slows most
 //!   gets.
 
-mod processors;
-
-use processors::Processors;
+use crate::platform;
 use std::collections::VecDeque;
-
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+/// At least two, since one may be blocked.
+const READERS_MIN: usize = 2;
+/// With more CPUs than this, a reader serves several.
+const READERS_MAX: usize = 16;
 
 /// A multi-producer queue with a fixed set of readers.
 pub(super) struct AffinityQueue<T> {
@@ -125,6 +127,35 @@ impl<T> AffinityQueue<T> {
     pub fn close(&self) {
         self.lock().closed = true;
         self.wakers.iter().for_each(Condvar::notify_all);
+    }
+}
+
+/// The assignment of reader threads to the CPUs in the process's affinity mask.
+struct Processors {
+    /// CPU numbers; empty if unknown.
+    allowed: Vec<usize>,
+    /// The number of reader threads.
+    readers: usize,
+}
+
+impl Processors {
+    /// Reads the affinity mask of the calling thread.
+    fn allowed() -> Processors {
+        let allowed = platform::allowed_processors();
+        let readers = allowed.len().clamp(READERS_MIN, READERS_MAX);
+        Processors { allowed, readers }
+    }
+
+    /// Pins the calling thread to the CPUs of `reader`.
+    fn pin(&self, reader: usize) {
+        // Threads that sled spawns from this one inherit the mask, but sled rarely spawns more.
+        platform::pin_thread(self.allowed.iter().copied().skip(reader).step_by(self.readers));
+    }
+
+    /// The reader assigned to the calling thread's current CPU.
+    fn nearest(&self) -> usize {
+        let here = platform::current_processor();
+        self.allowed.iter().position(|processor| *processor == here).unwrap_or(0) % self.readers
     }
 }
 

@@ -1,11 +1,11 @@
 //! `anser put`, `get` and `del`: operations on a single key.
 
 use super::delete_keys::SelectionArgs;
-use super::quorum_advice;
 use crate::failure::{Failure, FailureKind};
 use crate::output::json::{self, WrittenJson};
 use crate::parse::{self, KeyArg};
 use crate::{ClientArgs, output};
+use anser_client::linearizable::Mode;
 use anser_client::{
     Client, ContextArg, Entry, Error, ErrorKind, KeyspaceHandle, Level, PutReceipt, Revision, Stored, Version,
 };
@@ -22,6 +22,8 @@ const LISTED_CHARS_MAX: usize = 60;
 
 /// The auxiliary read before or after a write gets the write's timeout divided by this.
 const AUXILIARY_READ_DIVISOR: u32 = 4;
+/// Timeout of the read that tries `local_quorum`.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Options common to `put` and `del`.
 #[derive(Debug, clap::Args)]
@@ -352,7 +354,7 @@ pub(super) async fn with_advice<T>(
         Err(error) => error,
     };
     Err(match error.kind() {
-        _ if error.shortfall().is_some() => quorum_advice::add(error.into(), client, key).await,
+        _ if error.shortfall().is_some() => suggest_local_quorum(error.into(), client, key).await,
         ErrorKind::UnknownKeyspace => no_keyspace(key),
         ErrorKind::DiskFull => {
             let line = format!("{error}; each node logs how much space it reserves ([limits] disk_reserve)");
@@ -360,6 +362,20 @@ pub(super) async fn with_advice<T>(
         }
         _ => error.into(),
     })
+}
+
+/// Suggests `local_quorum` after a request has missed its level, if a read of the key at that level succeeds
+/// now. A linearizable keyspace ignores the level, so there a successful read only means that a majority has
+/// returned.
+async fn suggest_local_quorum(failure: Failure, client: &Client, key: &KeyArg) -> Failure {
+    let probe = client.keyspace(key.keyspace.clone()).entry(&key.key).level(Level::LocalQuorum);
+    let helps = probe.timeout(PROBE_TIMEOUT).await.is_ok()
+        && matches!(client.keyspace_mode(&key.keyspace).await, Ok(Some(Mode::Available)));
+    if helps {
+        failure.and("enough local replicas are available for --consistency local_quorum")
+    } else {
+        failure
+    }
 }
 
 /// Parses a revision.
