@@ -1,10 +1,11 @@
 //! Checks the architecture and code style: dependencies between crates and modules, file headers, and the
 //! length of files, functions and comment lines.
 //!
-//! Exceptions are listed in this file, each with its reason.
+//! Exceptions are listed in this file and in `tidy/layers.rs`, each with its reason.
 
 mod tidy {
     pub mod imports;
+    pub mod layers;
 }
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use tidy::imports;
+use tidy::{imports, layers};
 
 /// Each workspace crate, and the workspace crates that it may depend on.
 const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 27] = [
@@ -359,17 +360,35 @@ fn comments_fit_the_line_width() {
     assert!(too_wide.is_empty(), "comments over {COMMENT_COLUMNS_MAX} columns:\n{}", too_wide.join("\n"));
 }
 
+/// The imports of all libraries in the workspace.
+fn library_imports() -> BTreeSet<imports::Import> {
+    let metadata = metadata();
+    let packages = metadata["packages"].as_array().expect("packages");
+    let targets = packages.iter().flat_map(|package| package["targets"].as_array().expect("targets"));
+    let roots: BTreeMap<&str, &Path> = targets
+        .filter(|target| target["kind"][0] == "lib")
+        .filter_map(|target| Some((target["name"].as_str()?, Path::new(target["src_path"].as_str()?))))
+        .filter(|(_, root)| root.ends_with("src/lib.rs"))
+        .collect();
+    let names: Vec<&str> = roots.keys().copied().collect();
+    let read = |name: &str, file: &str| fs::read_to_string(roots[name].with_file_name(file)).ok();
+    let imports = imports::of_libraries(&names, read);
+    for name in names {
+        assert!(imports.iter().any(|import| import.from[0] == name), "no imports were found in {name}");
+    }
+    imports
+}
+
 #[test]
 fn sibling_modules_have_no_import_cycles() {
-    let mut problems = Vec::new();
-    for lib in sources().iter().map(|path| relative(path)) {
-        let Some(library) = lib.strip_suffix("/src/lib.rs") else { continue };
-        let src = root().join(library).join("src");
-        let imports = imports::of_library(|file| fs::read_to_string(src.join(file)).ok());
-        assert!(!imports.is_empty(), "no imports were found in {library}");
-        problems.extend(imports::cyclic(&imports).iter().map(|import| format!("{library}: {import}")));
-    }
+    let problems: Vec<String> = imports::cyclic(&library_imports()).iter().map(ToString::to_string).collect();
     assert!(problems.is_empty(), "these imports are part of a cycle:\n{}", problems.join("\n"));
+}
+
+#[test]
+fn core_imports_no_feature() {
+    let problems = layers::violations(&library_imports());
+    assert!(problems.is_empty(), "the core must import no feature:\n{}", problems.join("\n"));
 }
 
 #[test]

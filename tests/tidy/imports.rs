@@ -1,4 +1,4 @@
-//! Finds import cycles between the sibling modules of a crate, at every depth.
+//! Finds the imports between the modules of some libraries, and the cycles between siblings at every depth.
 //!
 //! A module's imports include those of its descendants, and a re-exported item belongs to the module that
 //! defines it. A parent and its own children are no cycle. Test code is ignored, and so are method calls,
@@ -7,14 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-/// The segments of a path. The path of a module starts below the crate root.
+/// The segments of a path. The path of a module starts with the name of its library.
 type Path = Vec<String>;
 
 /// One module's use of an item that another module defines.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub struct Import {
-    from: Path,
-    to: Path,
+    pub from: Path,
+    pub to: Path,
     item: String,
 }
 
@@ -34,26 +34,30 @@ impl fmt::Display for Import {
 
 /// The imports that lie on a cycle.
 pub fn cyclic(imports: &BTreeSet<Import>) -> Vec<&Import> {
-    let edges: BTreeSet<_> = imports.iter().filter_map(Import::siblings).collect();
-    let reaches = |start, goal| {
-        let mut visited = BTreeSet::new();
+    let mut edges: BTreeMap<&[String], BTreeSet<&[String]>> = BTreeMap::new();
+    for (from, to) in imports.iter().filter_map(Import::siblings) {
+        edges.entry(from).or_default().insert(to);
+    }
+    let reaches = |start: &[String], goal: &[String]| {
+        let mut visited: BTreeSet<&[String]> = BTreeSet::new();
         let mut pending = vec![start];
         while let Some(module) = pending.pop() {
-            let targets = edges.iter().filter(|(from, _)| *from == module).map(|(_, to)| *to);
-            pending.extend(targets.filter(|to| visited.insert(*to)));
+            let targets = edges.get(module).into_iter().flatten().copied();
+            pending.extend(targets.filter(|to| visited.insert(to)));
         }
         visited.contains(goal)
     };
     imports.iter().filter(|import| import.siblings().is_some_and(|(from, to)| reaches(to, from))).collect()
 }
 
-/// The imports within a library. `read` returns the text of a file, given its path below `src`.
-pub fn of_library(read: impl Fn(&str) -> Option<String>) -> BTreeSet<Import> {
-    let library = Library::read(read);
+/// The imports within and between libraries. `read` returns the text of a file, given its library's name and
+/// its path below `src`.
+pub fn of_libraries(names: &[&str], read: impl Fn(&str, &str) -> Option<String>) -> BTreeSet<Import> {
+    let libraries = Libraries::read(names, read);
     let mut imports = BTreeSet::new();
-    for (from, module) in &library.modules {
+    for (from, module) in &libraries.modules {
         for path in &module.paths {
-            if let Some((to, item)) = library.resolve(from, path) {
+            if let Some((to, item)) = libraries.resolve(from, path) {
                 imports.insert(Import { from: from.clone(), to, item });
             }
         }
@@ -61,17 +65,17 @@ pub fn of_library(read: impl Fn(&str) -> Option<String>) -> BTreeSet<Import> {
     imports
 }
 
-struct Library {
+struct Libraries {
     modules: BTreeMap<Path, Module>,
 }
 
-impl Library {
-    fn read(read: impl Fn(&str) -> Option<String>) -> Self {
+impl Libraries {
+    fn read(names: &[&str], read: impl Fn(&str, &str) -> Option<String>) -> Self {
         let mut modules = BTreeMap::new();
-        let mut pending = vec![Path::new()];
+        let mut pending: Vec<Path> = names.iter().map(|name| join(&[], name)).collect();
         while let Some(path) = pending.pop() {
-            let stem = if path.is_empty() { "lib".to_owned() } else { path.join("/") };
-            let text = read(&format!("{stem}.rs"));
+            let stem = if path.len() == 1 { "lib".to_owned() } else { path[1..].join("/") };
+            let text = read(&path[0], &format!("{stem}.rs"));
             let module = Module::parse(&text.unwrap_or_else(|| panic!("the module {stem} has no file")));
             pending.extend(module.children.iter().map(|child| join(&path, child)));
             modules.insert(path, module);
@@ -80,28 +84,34 @@ impl Library {
     }
 
     /// The defining module and the name of the item that `path` denotes in the module `scope`. A name from
-    /// another crate belongs to the module that imports it.
+    /// any other crate belongs to the module that imports it.
     fn resolve(&self, scope: &[String], path: &[String]) -> Option<(Path, String)> {
         let Some((name, rest)) = path.split_first() else {
             return Some((scope.to_vec(), "self".to_owned()));
         };
         let module = &self.modules[scope];
         match name.as_str() {
-            "crate" => return self.resolve(&[], rest),
+            "crate" => return self.resolve(&scope[..1], rest),
             "self" => return self.resolve(scope, rest),
             "super" => return self.resolve(scope.split_last()?.1, rest),
             _ if module.children.contains(name) => return self.resolve(&join(scope, name), rest),
+            _ if self.is_library(name) => return self.resolve(&path[..1], rest),
             _ => {}
         }
-        if let Some(target) = module.aliases.get(name).filter(|target| module.is_internal(target)) {
+        let is_known = |path: &Path| module.is_internal(path) || self.is_library(&path[0]);
+        if let Some(target) = module.aliases.get(name).filter(|target| is_known(target)) {
             return self.resolve(scope, &[target, rest].concat());
         }
-        let globs = module.globs.iter().filter(|glob| module.is_internal(glob) && !module.declares(name));
+        let globs = module.globs.iter().filter(|glob| is_known(glob) && !module.declares(name));
         let mut sources = globs.filter_map(|glob| self.resolve(scope, glob));
         match sources.find(|(source, _)| self.modules[source].declares(name)) {
             Some((source, _)) => self.resolve(&source, path),
             None => Some((scope.to_vec(), name.clone())),
         }
+    }
+
+    fn is_library(&self, name: &str) -> bool {
+        self.modules.contains_key(&join(&[], name))
     }
 }
 
@@ -264,11 +274,11 @@ mod tests {
             ("b/y.rs", ""),
             ("c.rs", "use crate::a::A;"),
         ]);
-        let read = |name: &str| {
+        let read = |_: &str, name: &str| {
             let added = if name == file { code } else { "" };
             files.get(name).map(|text| format!("{text}\n{added}\n"))
         };
-        !cyclic(&of_library(read)).is_empty()
+        !cyclic(&of_libraries(&["one"], read)).is_empty()
     }
 
     #[test]
@@ -292,6 +302,17 @@ mod tests {
         assert!(has_cycle("b/y.rs", "use super::x::X;"));
         assert!(has_cycle("b/y.rs", "use crate::b::X;"));
         assert!(has_cycle("b/y.rs", "use super::*; fn f(_: X) {}"));
+    }
+
+    #[test]
+    fn import_from_another_library_leads_to_the_defining_module() {
+        let files = BTreeMap::from([
+            (("one", "lib.rs"), "mod a; pub use a::Item;"),
+            (("one", "a.rs"), "pub struct Item;"),
+            (("two", "lib.rs"), "use one::Item;"),
+        ]);
+        let imports = of_libraries(&["one", "two"], |name, file| Some(files[&(name, file)].to_owned()));
+        assert!(imports.iter().any(|import| import.to_string() == "two -> one::a (Item)"));
     }
 
     #[test]

@@ -13,7 +13,7 @@
 use super::request::{SiteCandidate, SiteRequest, SiteUse};
 use crate::quorum::catch_up::{CatchUpRequest, covers_local_reads};
 use anser_model::ring::{DcName, Record};
-use anser_model::{KeyspaceName, Level, NodeId, PartitionId};
+use anser_model::{KeyspaceName, Level, NodeId};
 use core::time::Duration;
 
 /// The interval between two queries of the home nodes.
