@@ -13,7 +13,7 @@
 
 use anser_model::Key;
 use anser_model::types::operation::{
-    Command, Comparison, Entry, Expiry, KeyCommand, Presence, Reply, SetCommand, StringCommand,
+    Command, Comparison, Entry, Expiry, KeyCommand, Presence, Reply, SetCommand,
 };
 
 pub(crate) const DELETE: Command = Command::Key(KeyCommand::Delete);
@@ -44,20 +44,9 @@ pub(crate) fn replayable(
     effect: &CommandEffect<'_>,
 ) -> impl Iterator<Item = Command> + use<> {
     let new_expiry_ms = effect.entry.and_then(|entry| entry.expires_at_ms);
-    let mut write = match (command, effect.reply) {
-        (Command::Set(SetCommand::Pop(_)), Reply::Items(members)) => {
-            Command::Set(SetCommand::Remove(members.clone()))
-        }
-        // Its condition has held here. At the replica, it would see a key whose expiry time is postponed.
-        (Command::Key(KeyCommand::Expire { expiry, .. }), _) => expire(expiry),
-        // The stream and the time determine every ID, delivery, claim and trim (I-263).
-        (Command::Stream { command, at_ms: None }, _) => {
-            Command::Stream { command, at_ms: Some(effect.now_ms) }
-        }
-        (command, _) => command,
-    };
+    let mut write = if command.is_replayable() { command } else { resolve(command, effect) };
     let mut default_expiry = None;
-    match expiry_of(&mut write) {
+    match write.expiry_mut() {
         // The time has passed here, but it may not have at the replica.
         Some(_) if effect.entry.is_none() => write = DELETE,
         Some(expiry) => *expiry = absolute(new_expiry_ms),
@@ -68,6 +57,22 @@ pub(crate) fn replayable(
     [write].into_iter().chain(default_expiry.map(expire))
 }
 
+/// Replaces the choices of a command that depend on chance or on the clock with their results.
+fn resolve(command: Command, effect: &CommandEffect<'_>) -> Command {
+    match (command, effect.reply) {
+        (Command::Set(SetCommand::Pop(_)), Reply::Items(members)) => {
+            Command::Set(SetCommand::Remove(members.clone()))
+        }
+        // Its condition has held here. At the replica, it would see a key whose expiry time is postponed.
+        (Command::Key(KeyCommand::Expire { expiry, .. }), _) => expire(expiry),
+        // The stream and the time determine every ID, delivery, claim and trim (I-263).
+        (Command::Stream { command, at_ms }, _) => {
+            Command::Stream { command, at_ms: at_ms.or(Some(effect.now_ms)) }
+        }
+        _ => unreachable!("every command that is not replayable has a rule here"),
+    }
+}
+
 /// Lets only the last of a key's [`replayable`] writes set an expiry time. `entry` is their result.
 ///
 /// An earlier time could pass before the replica runs the writes. The replica would then delete the key
@@ -75,12 +80,12 @@ pub(crate) fn replayable(
 pub(crate) fn postpone_expiry(writes: &mut Vec<Command>, entry: Option<&Entry>) {
     let Some((last, earlier)) = writes.split_last_mut() else { return };
     let mut is_postponed = false;
-    for expiry in earlier.iter_mut().filter_map(expiry_of) {
+    for expiry in earlier.iter_mut().filter_map(Command::expiry_mut) {
         is_postponed = *expiry != Expiry::Never;
         *expiry = Expiry::Never;
     }
     if is_postponed
-        && expiry_of(last).is_none()
+        && last.expiry_mut().is_none()
         && let Some(expires_at_ms) = entry.and_then(|entry| entry.expires_at_ms)
     {
         writes.push(expire(Expiry::AtMs(expires_at_ms)));
@@ -93,18 +98,6 @@ pub(crate) fn overwrite(entry: Option<&Entry>) -> Command {
         value: entry.value.clone(),
         expiry: absolute(entry.expires_at_ms),
     }))
-}
-
-/// The expiry time that a command sets. `None` if it keeps that of an existing key, or only removes it.
-fn expiry_of(command: &mut Command) -> Option<&mut Expiry> {
-    match command {
-        Command::Put { expiry, .. }
-        | Command::Restore { expiry, .. }
-        | Command::Key(KeyCommand::Write { expiry, .. } | KeyCommand::Expire { expiry, .. })
-        | Command::String(StringCommand::GetAndExpire(expiry)) => Some(expiry),
-        Command::String(StringCommand::Set { expiry, .. }) => expiry.as_mut(),
-        _ => None,
-    }
 }
 
 fn expire(expiry: Expiry) -> Command {

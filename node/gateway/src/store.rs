@@ -36,7 +36,7 @@ pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub(crate) use delivery::transfer_time;
 pub use error::StoreError;
-pub(crate) use large_reads::{ListedElements, may_list};
+pub(crate) use large_reads::ListedElements;
 pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
 pub(crate) use persistence::{PERSISTENCE, Persistence};
 pub use scope::{Scope, WatchLoop, Write};
@@ -60,7 +60,7 @@ use anser_proto::access::Sender;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::{Body, Capability, Envelope, Role};
-pub(crate) use bulk_writes::{BULK_TIMEOUT, is_scattered};
+pub(crate) use bulk_writes::BULK_TIMEOUT;
 use catalogue::KeyspaceCache;
 use confirmations::Confirmations;
 use delivery::StoreDelivery;
@@ -357,7 +357,7 @@ impl Store {
             return result;
         }
         let delivery = StoreDelivery::of(caller, keyspace, &key, &commands, start_by, persistence);
-        if commands.iter().any(|command| may_list(command) || is_scattered(command)) {
+        if commands.iter().any(|command| command.may_list() || command.is_scattered()) {
             // Boxed, so that it does not enlarge the future of a plain get or put.
             return Box::pin(self.deliver_to_collection(delivery, key, commands, start_by)).await;
         }
@@ -373,11 +373,11 @@ impl Store {
         start_by: Instant,
     ) -> Result<Executed, StoreError> {
         let StoreDelivery { keyspace, bytes, .. } = delivery;
-        let is_scattered = commands.iter().any(is_scattered) && keyspace.is_linearizable;
+        let is_scattered = commands.iter().any(Command::is_scattered) && keyspace.is_linearizable;
         if is_scattered && self.is_being_filled(keyspace, &key) {
             delivery.timeout = Some(BULK_TIMEOUT);
         }
-        let reads: Vec<Command> = commands.iter().filter(|command| may_list(command)).cloned().collect();
+        let reads: Vec<Command> = commands.iter().filter(|command| command.may_list()).cloned().collect();
         let read =
             (!reads.is_empty()).then_some(KeyReads { keyspace: keyspace.id, key: &key, commands: &reads });
         let admitted = match read {

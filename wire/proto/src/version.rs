@@ -3,7 +3,7 @@
 //! Each connection uses the newest version that both ends support. A version adds enum variants, at the end,
 //! and new encodings of states. Neither is ever sent to a peer with an older version.
 
-use anser_model::types::operation::{Command, StringCommand};
+use anser_model::types::operation::{Command, CommandFeature};
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -93,10 +93,11 @@ pub enum Capability {
 impl Capability {
     /// The capability that every member must have before a command may run, if some may lack it.
     pub fn needed_by(command: &Command) -> Option<Capability> {
-        if matches!(command, Command::String(StringCommand::AddToSketch(_) | StringCommand::MergeSketch(_))) {
-            return Some(Capability::Sketches);
+        match command.feature() {
+            CommandFeature::Base => None,
+            CommandFeature::Sketches => Some(Capability::Sketches),
+            CommandFeature::Streams => Some(Capability::Streams),
         }
-        command.uses_stream().then_some(Capability::Streams)
     }
 
     /// The first protocol version with this capability.

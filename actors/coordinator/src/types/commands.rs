@@ -6,8 +6,7 @@ use anser_machine::Op;
 use anser_model::RingVersion;
 use anser_model::state::register::Request;
 use anser_model::types::operation::{
-    COMMANDS_MAX, Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Reply, SetCommand,
-    SortedSetCommand, StringCommand, count_commands,
+    COMMANDS_MAX, Command, PieceCommand, Reply, StringCommand, count_commands,
 };
 use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::consensus::register::ExecuteReply;
@@ -49,10 +48,7 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
     if count_commands(commands) > COMMANDS_MAX {
         return Err(Objection::TooManyCommands.into());
     }
-    // The keys that a transaction names have their own limit, and so have pages and bookmarks.
-    let on_value = commands
-        .iter()
-        .filter(|command| !matches!(command, Command::Transaction(_) | Command::Page(_) | Command::Piece(_)));
+    let on_value = commands.iter().filter(|command| command.has_value_payload());
     if on_value.map(Command::payload_bytes).sum::<usize>() > value_bytes_max {
         return Err(too_large(value_bytes_max));
     }
@@ -87,33 +83,11 @@ pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteR
     Ok(ExecuteReply { replies, replicas, durable, fallbacks, ring_version })
 }
 
-/// Whether a request can need memory in proportion to the key's value, however small it is itself: it lists
-/// a collection, or copies a string. Other replies are small, hold removed elements, or share their bytes.
+/// Whether a request can need memory in proportion to the key's value, however small it is itself.
 pub(crate) fn is_costly(request: &Request) -> bool {
-    let is_costly = |command: &Command| {
-        matches!(
-            command,
-            Command::Key(KeyCommand::Read)
-                | Command::Piece(_)
-                | Command::String(
-                    StringCommand::Append(_)
-                        | StringCommand::SetRange { .. }
-                        | StringCommand::SetBit { .. }
-                        | StringCommand::BitFields(_)
-                )
-                | Command::Map(
-                    MapCommand::All | MapCommand::Fields | MapCommand::Values | MapCommand::Random(_)
-                )
-                | Command::Set(SetCommand::Members | SetCommand::Random(_))
-                | Command::SortedSet(
-                    SortedSetCommand::Range { .. } | SortedSetCommand::Random(_) | SortedSetCommand::Operand
-                )
-                | Command::List(ListCommand::Range(..) | ListCommand::Find { .. })
-        ) || matches!(command, Command::Stream { command, .. } if command.is_listing())
-    };
     // A lone `Get` is a plain get. Its one reply is bounded by the limit on collections.
     let commands = &request.commands;
-    commands.iter().any(is_costly) || (commands.len() > 1 && commands.contains(&Command::Get))
+    commands.iter().any(Command::is_costly) || (commands.len() > 1 && commands.contains(&Command::Get))
 }
 
 /// The label under which a request is counted.

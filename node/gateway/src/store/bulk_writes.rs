@@ -7,7 +7,7 @@
 //! Deliberately absent: lists, whose flushes write few pages.
 
 use crate::lock::lock;
-use anser_model::types::operation::{Command, Reply};
+use anser_model::types::operation::Reply;
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
 use std::hash::BuildHasher;
@@ -82,9 +82,4 @@ impl BulkWrites {
             volume.is_bulk_until = now + BULK_TIMEOUT;
         }
     }
-}
-
-/// Whether a command changes elements that are ordered by the hash of their name.
-pub(crate) fn is_scattered(command: &Command) -> bool {
-    matches!(command, Command::Map(_) | Command::Set(_) | Command::SortedSet(_)) && !command.is_read()
 }

@@ -155,11 +155,6 @@ fn repeated_bytes(command: &Command) -> usize {
     }
 }
 
-/// Whether a command reads elements of a collection.
-pub(crate) fn may_list(command: &Command) -> bool {
-    !matches!(command, Command::String(_)) && command.is_read()
-}
-
 /// The bytes of the collections in some replies.
 pub(super) fn listed_bytes(replies: &[Reply]) -> usize {
     let is_string = |reply: &Reply| match reply {

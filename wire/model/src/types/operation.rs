@@ -29,11 +29,11 @@ pub use collection::{
     MERGED_BYTES_MAX, READ_BYTES_MAX,
 };
 pub use command::{
-    Age, BitField, BitRange, Bookmark, Bound, Claim, ClaimOptions, Claimant, Comparison, DELIVERY_BYTES_MAX,
-    DeliveryTime, End, FieldAction, GroupCommand, KeyCommand, LEASE_MS_FIRST, LEASE_MS_MAX, ListCommand,
-    MapCommand, MemberRange, NewStreamId, Overflow, PageCommand, Piece, PieceCommand, Presence,
-    STREAM_STEP_BYTES_MAX, SetCommand, SortedSetCommand, StreamCommand, StreamTrim, StringCommand, Summary,
-    TransactionCommand, TransactionId, TrimThreshold,
+    Age, BitField, BitRange, Bookmark, Bound, Claim, ClaimOptions, Claimant, CommandFeature, Comparison,
+    DELIVERY_BYTES_MAX, DeliveryTime, End, FieldAction, GroupCommand, KeyCommand, LEASE_MS_FIRST,
+    LEASE_MS_MAX, ListCommand, MapCommand, MemberRange, NewStreamId, Overflow, PageCommand, Piece,
+    PieceCommand, Presence, ReplySize, STREAM_STEP_BYTES_MAX, SetCommand, SortedSetCommand, StreamCommand,
+    StreamTrim, StringCommand, Summary, TransactionCommand, TransactionId, TrimThreshold,
 };
 pub use content::DecodedImage;
 pub use edit::{Edit, Edits};

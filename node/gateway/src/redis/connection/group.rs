@@ -2,9 +2,9 @@
 //!
 //! Invariant: a command gets the result that it would get in a request of its own, at the same position.
 
-use crate::store::{StoreError, may_list};
+use crate::store::StoreError;
 use anser_model::types::operation::{
-    COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, REQUEST_REPLY_BYTES_MAX, Rejection, Reply, StringCommand,
+    COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, REQUEST_REPLY_BYTES_MAX, Rejection, Reply, ReplySize,
 };
 
 /// The size that the reply of a pop is assumed not to exceed.
@@ -53,41 +53,24 @@ impl RequestSizes {
         self.commands += 1;
         self.payload_bytes = payload_bytes;
         self.may_repeat_a_read |= may_be_rejected;
-        self.has_listing |= reply_bytes > 0 && may_list(command);
+        self.has_listing |= reply_bytes > 0 && command.may_list();
         self.replies_bytes += reply_bytes;
         true
     }
 
     /// Whether the command would discard data even if an earlier read of this request is refused.
     pub(super) fn is_discard_after_listing(&self, command: &Command) -> bool {
-        self.has_listing && discards_data(command)
+        self.has_listing && command.discards_data()
     }
 
     fn reply_bytes_max(&self, command: &Command) -> usize {
-        use StringCommand::{Get, GetAndDelete, GetAndExpire, Range, Set};
-        match command {
-            Command::String(
-                Get | GetAndDelete | GetAndExpire(_) | Range { .. } | Set { returns_old: true, .. },
-            ) => self.value_bytes_max,
-            Command::Map(_)
-            | Command::Set(_)
-            | Command::SortedSet(_)
-            | Command::List(_)
-            | Command::Piece(_)
-                if command.is_read() =>
-            {
-                COLLECTION_BYTES_MAX
-            }
-            Command::Stream { command, .. } if command.is_listing() => self.value_bytes_max,
-            _ if command.is_pop() => POPPED_BYTES,
-            _ => 0,
+        match command.reply_size() {
+            ReplySize::Small | ReplySize::Numbers => 0,
+            ReplySize::Popped => POPPED_BYTES,
+            ReplySize::Value => self.value_bytes_max,
+            ReplySize::Collection => COLLECTION_BYTES_MAX,
         }
     }
-}
-
-/// Whether a command may remove data without returning it.
-pub(super) fn discards_data(command: &Command) -> bool {
-    !command.is_read() && !command.stores_data() && !command.hands_over_data()
 }
 
 /// Whether the failure of a request with several commands may be due to only some of them.
@@ -121,7 +104,8 @@ pub(super) fn final_replies(replies: &[Reply], trailing_reads: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{Command, Rejection, Reply, RequestSizes, StringCommand, final_replies};
+    use super::{Command, Rejection, Reply, RequestSizes, final_replies};
+    use anser_model::types::operation::StringCommand;
 
     const GET: Command = Command::String(StringCommand::Get);
     const INCR: Command = Command::String(StringCommand::Increment(1));

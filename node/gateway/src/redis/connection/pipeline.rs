@@ -186,7 +186,7 @@ impl Pipeline {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
         let is_write = !command.is_read();
-        let is_withheld = self.failed_reads.contains(&key) && group::discards_data(&command);
+        let is_withheld = self.failed_reads.contains(&key) && command.discards_data();
         let origin = Origin { ticket, form, arrival, is_write, is_alone: false, is_withheld, retries, bytes };
         self.push(key, Work::Command(command, origin));
     }

@@ -3,7 +3,6 @@
 //! Invariant: in a linearizable keyspace, a waiting command discards no data after a read of its key has
 //! failed. A consumer pipelines `LRANGE` and `LTRIM`, since Redis never fails the first.
 
-use super::group;
 use super::replies::{Replies, ReplyNumber};
 use crate::cause::Cause;
 use crate::redis::session::Session;
@@ -37,7 +36,7 @@ impl Work {
     /// Withholds a command that would remove data which its client has failed to read.
     pub(super) fn note_failed_read(&mut self) {
         if let Work::Command(command, origin) = self {
-            origin.is_withheld |= group::discards_data(command);
+            origin.is_withheld |= command.discards_data();
         }
     }
 }

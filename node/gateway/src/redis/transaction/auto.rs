@@ -11,7 +11,7 @@ use crate::cause::Cause;
 use crate::config::{Multi, WAIT_MAX_DEFAULT};
 use crate::fallbacks::Fallback;
 use crate::redis::session::Session;
-use crate::store::{BULK_TIMEOUT, StoreError, is_scattered};
+use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
 use anser_model::ring::Permission;
@@ -206,7 +206,7 @@ fn fallback_after(failure: &Failure, outline: &Outline<'_>) -> Option<Fallback> 
 
 fn scattered_write(item: &Item) -> Option<(&Key, &Command)> {
     match item {
-        Item::Step(KeyStep::Key { key, command, .. }) if is_scattered(command) => Some((key, command)),
+        Item::Step(KeyStep::Key { key, command, .. }) if command.is_scattered() => Some((key, command)),
         _ => None,
     }
 }

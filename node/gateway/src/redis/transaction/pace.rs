@@ -4,8 +4,8 @@
 //! written. Once it has written, it therefore continues as long as it advances and its client waits.
 
 use super::plan::Item;
-use super::request::returns_data;
 use crate::redis::session::Session;
+use anser_model::types::operation::ReplySize;
 use anser_proto::Tick;
 use tokio::time::Instant;
 
@@ -23,7 +23,7 @@ pub(super) fn weight(session: &Session, items: &[Item]) -> usize {
     for item in items {
         match item {
             Item::Command(_, command) => {
-                is_plain_write &= !command.is_read() && !returns_data(command);
+                is_plain_write &= !command.is_read() && command.reply_size() == ReplySize::Small;
                 bytes += command.payload_bytes();
             }
             _ => is_plain_write = false,

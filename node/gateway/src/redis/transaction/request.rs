@@ -5,7 +5,7 @@
 use super::failure::Failure;
 use super::plan::{ItemAnswer, Plan, Verdict};
 use anser_model::Key;
-use anser_model::types::operation::{Command, KeyCommand, Reply, Revision, StringCommand};
+use anser_model::types::operation::{Command, KeyCommand, Reply, ReplySize, Revision};
 
 /// Runs commands that fit one request. `required` is the revision, or absence, that the key must have.
 pub(super) async fn send(
@@ -18,6 +18,7 @@ pub(super) async fn send(
     let has_written = !commands.iter().all(Command::is_read);
     // The guard also marks the request as a block, whose verdict a linearizable key keeps (I-320).
     let keeps_verdict = !plan.is_partial && plan.session.is_linearizable();
+    let returns_data = |command: &Command| command.reply_size() != ReplySize::Small;
     let needs_undo = has_written && (keeps_verdict || count > 1 || commands.iter().any(returns_data));
     let undo = KeyCommand::AllOrNothing { reply_bytes_max: plan.reply_bytes_max as u64 };
     let guards = needs_undo.then_some(undo).into_iter().chain(required.map(KeyCommand::Require));
@@ -33,14 +34,4 @@ pub(super) async fn send(
     let guard_count = replies.len().saturating_sub(count);
     let answers = replies.into_iter().skip(guard_count).map(ItemAnswer::Reply).collect();
     Ok(Verdict::Committed { answers, has_written })
-}
-
-/// Whether a write can have a large reply.
-pub(super) fn returns_data(command: &Command) -> bool {
-    use StringCommand::{BitFields, GetAndDelete, GetAndExpire, Set};
-    command.is_pop()
-        || matches!(
-            command,
-            Command::String(GetAndDelete | GetAndExpire(_) | Set { returns_old: true, .. } | BitFields(_))
-        )
 }

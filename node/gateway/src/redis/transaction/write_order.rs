@@ -9,7 +9,6 @@
 //! and a later delete would erase what a worker has written meanwhile.
 
 use super::plan::Item;
-use anser_model::types::operation::Command;
 
 /// Whether the keys of a block wait for each other.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,10 +70,7 @@ fn only_removes(items: &[Item]) -> bool {
 fn earliest_phase(item: &Item) -> WritePhase {
     match item {
         _ if !item.may_write() => WritePhase::Data,
-        Item::Command(
-            _,
-            Command::List(_) | Command::Set(_) | Command::SortedSet(_) | Command::Stream { .. },
-        ) => WritePhase::Queues,
+        Item::Command(_, command) if command.is_on_queue() => WritePhase::Queues,
         Item::Command(..) | Item::Reply(_) => WritePhase::Data,
         Item::Script(_) => WritePhase::Scripts,
         // The only step of a single key is a consumer's read.

@@ -21,7 +21,7 @@ mod view;
 
 use super::environment::Environment;
 use super::{Command, Condition, Edits, Entry, Expiry, Rejection, Reply, Revision};
-use super::{Comparison, KeyCommand, MERGED_BYTES_MAX, Presence, StringCommand, Value};
+use super::{MERGED_BYTES_MAX, Value};
 use crate::types::pages::BaseLayers;
 use source::EvaluatedKey;
 use view::PagedView;
@@ -78,18 +78,7 @@ pub fn apply_mergeable(
 /// In an available keyspace such a command must write a tombstone, since an earlier write may not have
 /// arrived yet. Even if all replicas lack the key, a fallback node may hold it.
 pub fn is_absent_delete(command: &Command, current: Option<&Entry>, environment: &Environment) -> bool {
-    let is_past = |expiry: &Expiry| environment.has_passed(environment.expiry_time(*expiry));
-    current.is_none()
-        && match command {
-            Command::Key(KeyCommand::Delete) | Command::String(StringCommand::GetAndDelete) => true,
-            Command::Key(KeyCommand::Expire {
-                expiry,
-                presence: Presence::Any,
-                comparison: Comparison::Any | Comparison::Less,
-            })
-            | Command::String(StringCommand::GetAndExpire(expiry)) => is_past(expiry),
-            _ => false,
-        }
+    current.is_none() && command.always_deletes(environment)
 }
 
 fn evaluate(command: &Command, source: EvaluatedKey<'_>, environment: &Environment) -> Outcome {

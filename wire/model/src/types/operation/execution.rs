@@ -4,8 +4,7 @@ use super::collection::{ADDED_BYTES_MAX, element_bytes};
 use super::edit::Edit;
 use super::paged::{ElementChange, Paged, element_tuple};
 use super::{
-    Command, Edits, Entry, Environment, KeyCommand, Rejection, Reply, Revision, StringCommand, Value, apply,
-    apply_over,
+    Command, Edits, Entry, Environment, KeyCommand, Rejection, Reply, Revision, Value, apply, apply_over,
 };
 use crate::types::pages::{BaseLayers, VisibleTuples};
 use alloc::vec;
@@ -155,7 +154,7 @@ fn run_in_order(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) ->
         if is_aborted {
             return Reply::Skipped;
         }
-        if reply_bytes > REQUEST_REPLY_BYTES_MAX && is_refusable(command) {
+        if reply_bytes > REQUEST_REPLY_BYTES_MAX && command.is_refusable() {
             has_rejection = true;
             return Reply::Rejected(Rejection::ReplyTooLarge);
         }
@@ -169,13 +168,4 @@ fn run_in_order(commands: &[Command], mut run: impl FnMut(&Command) -> Reply) ->
         reply
     };
     commands.iter().map(run_one)
-}
-
-/// Reads, pops, and writes that return a whole string. Never a `Require`, since the commands after it would
-/// run unchecked.
-fn is_refusable(command: &Command) -> bool {
-    command.hands_over_data()
-        || matches!(command, Command::String(StringCommand::GetAndExpire(_)))
-        || (command.is_read()
-            && !matches!(command, Command::Key(KeyCommand::Require(_) | KeyCommand::RequireSuccess)))
 }

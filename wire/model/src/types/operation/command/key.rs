@@ -1,6 +1,5 @@
 //! Commands on a key of any type.
 
-use super::Effect;
 use crate::types::operation::{Expiry, Revision, Value};
 use serde::{Deserialize, Serialize};
 
@@ -53,23 +52,21 @@ pub enum KeyCommand {
 }
 
 impl KeyCommand {
-    pub(super) fn effect(&self) -> Effect {
+    pub(super) fn payload_bytes(&self) -> usize {
         match self {
+            Self::Write { value, .. } => value.payload_bytes(),
             Self::Kind
             | Self::Read
+            | Self::Delete
+            | Self::Expire { .. }
+            | Self::Persist
             | Self::TimeToLive
             | Self::ExpiryTime
             | Self::Observe
             | Self::Require(_)
             | Self::RequireSuccess
-            | Self::AllOrNothing { .. } => Effect::Reads,
-            Self::Delete | Self::Expire { .. } | Self::Persist => Effect::Removes,
-            Self::Write { .. } => Effect::Stores,
+            | Self::AllOrNothing { .. } => 0,
         }
-    }
-
-    pub(super) fn payload_bytes(&self) -> usize {
-        if let Self::Write { value, .. } = self { value.payload_bytes() } else { 0 }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Commands on lists. Negative indices count from the back, and ranges include both ends.
 
-use super::{Effect, items_bytes};
+use super::items_bytes;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -71,14 +71,6 @@ pub enum ListCommand {
 }
 
 impl ListCommand {
-    pub(super) fn effect(&self) -> Effect {
-        match self {
-            Self::Range(..) | Self::Length | Self::Get(_) | Self::Find { .. } => Effect::Reads,
-            Self::Remove { .. } | Self::Trim(..) | Self::Pop { .. } => Effect::Removes,
-            Self::Push { .. } | Self::Insert { .. } | Self::Set { .. } => Effect::Stores,
-        }
-    }
-
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::Push { items, .. } => items_bytes(items),

@@ -1,6 +1,6 @@
 //! Commands on maps.
 
-use super::{Effect, elements_bytes, items_bytes};
+use super::{elements_bytes, items_bytes};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -48,19 +48,6 @@ pub enum MapCommand {
 }
 
 impl MapCommand {
-    pub(super) fn effect(&self) -> Effect {
-        match self {
-            Self::Get(_) | Self::All | Self::Fields | Self::Values | Self::Length | Self::Random(_) => {
-                Effect::Reads
-            }
-            Self::Remove(_) => Effect::Removes,
-            Self::Set(_)
-            | Self::SetIfAbsent { .. }
-            | Self::Increment { .. }
-            | Self::IncrementDecimal { .. } => Effect::Stores,
-        }
-    }
-
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::Set(pairs) => elements_bytes(pairs.iter().map(|(field, value)| field.len() + value.len())),

@@ -35,6 +35,9 @@ pub enum PageCommand {
 
 impl PageCommand {
     pub(super) fn payload_bytes(&self) -> usize {
-        if let Self::Write { content, .. } = self { content.len() } else { 0 }
+        match self {
+            Self::Write { content, .. } => content.len(),
+            Self::Delete | Self::Install { .. } | Self::Abandon(_) | Self::Forget(_) => 0,
+        }
     }
 }

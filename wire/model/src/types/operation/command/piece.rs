@@ -121,7 +121,7 @@ impl PieceCommand {
         match self {
             Self::Read(Some(bookmark)) => bookmark.after.len() + bookmark.through.len(),
             Self::Load(pages) => size_of_val(pages.as_slice()),
-            _ => 0,
+            Self::ReadUpTo(_) | Self::Scan { .. } | Self::Read(None) | Self::Image | Self::Peek => 0,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Commands on sets.
 
-use super::{Effect, items_bytes};
+use super::items_bytes;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -25,14 +25,6 @@ pub enum SetCommand {
 }
 
 impl SetCommand {
-    pub(super) fn effect(&self) -> Effect {
-        match self {
-            Self::Members | Self::Contains(_) | Self::Length | Self::Random(_) => Effect::Reads,
-            Self::Remove(_) | Self::Pop(_) => Effect::Removes,
-            Self::Add(_) => Effect::Stores,
-        }
-    }
-
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::Add(members) | Self::Remove(members) | Self::Contains(members) => items_bytes(members),

@@ -1,6 +1,6 @@
 //! Commands on sorted sets. Members are ordered by score, then by their bytes.
 
-use super::{Comparison, Effect, End, Presence, elements_bytes, items_bytes};
+use super::{Comparison, End, Presence, elements_bytes, items_bytes};
 use crate::types::operation::Score;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -73,27 +73,6 @@ pub enum SortedSetCommand {
 }
 
 impl SortedSetCommand {
-    pub(super) fn effect(&self) -> Effect {
-        match self {
-            Self::Scores(_)
-            | Self::Length
-            | Self::Count(_)
-            | Self::Rank { .. }
-            | Self::Range { .. }
-            | Self::Random(_)
-            | Self::Operand => Effect::Reads,
-            Self::Remove(_) | Self::RemoveRange(_) | Self::Pop { .. } => Effect::Removes,
-            Self::Add { .. } | Self::Increment { .. } => Effect::Stores,
-        }
-    }
-
-    pub(super) fn is_conditional(&self) -> bool {
-        if let Self::Add { presence, comparison, .. } | Self::Increment { presence, comparison, .. } = self {
-            return *presence != Presence::Any || *comparison != Comparison::Any;
-        }
-        matches!(self, Self::Pop { .. })
-    }
-
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::Add { members, .. } => {

@@ -1,7 +1,7 @@
 //! Commands on a stream and its consumer groups. Ranges include both ends, and a count of `u64::MAX` is no
 //! limit.
 
-use super::{Effect, End, elements_bytes};
+use super::{End, elements_bytes};
 use crate::types::operation::{Collection, StreamId};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -247,51 +247,6 @@ pub enum DeliveryTime {
 }
 
 impl StreamCommand {
-    /// Whether the command hands entries to a consumer.
-    pub(super) fn is_delivery(&self) -> bool {
-        use GroupCommand::{AutoClaim, Claim, ReadNew, ReadPending};
-        matches!(
-            self,
-            Self::Group {
-                command: ReadNew { .. } | ReadPending { .. } | Claim { .. } | AutoClaim { .. },
-                ..
-            }
-        )
-    }
-
-    /// Whether the size of the reply depends on the stream, and can far exceed [`DELIVERY_BYTES_MAX`].
-    pub fn is_listing(&self) -> bool {
-        use GroupCommand::{Claim, Consumers, Pending, PendingSummary, ReadPending};
-        matches!(
-            self,
-            Self::Range { .. }
-                | Self::Read { .. }
-                | Self::Info { .. }
-                | Self::Groups
-                | Self::Group {
-                    command: Claim { .. } | Consumers | Pending { .. } | PendingSummary | ReadPending { .. },
-                    ..
-                }
-        )
-    }
-
-    pub(super) fn effect(&self) -> Effect {
-        match self {
-            Self::Length
-            | Self::Range { .. }
-            | Self::Read { .. }
-            | Self::LastId
-            | Self::LastEntryId
-            | Self::Info { .. }
-            | Self::Groups
-            | Self::CountRecords
-            | Self::Contains(_) => Effect::Reads,
-            Self::Trim(_) | Self::Delete(_) | Self::SetId { .. } => Effect::Removes,
-            Self::Add { .. } | Self::Extend(_) => Effect::Stores,
-            Self::Group { command, .. } => command.effect(),
-        }
-    }
-
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::Add { fields, .. } => {
@@ -301,7 +256,16 @@ impl StreamCommand {
             Self::Delete(ids) => size_of_val(ids.as_slice()),
             Self::Group { group, command } => group.len() + command.payload_bytes(),
             Self::Extend(piece) | Self::Contains(piece) => piece.payload_bytes(),
-            _ => 0,
+            Self::Length
+            | Self::Range { .. }
+            | Self::Read { .. }
+            | Self::LastId
+            | Self::LastEntryId
+            | Self::Trim(_)
+            | Self::SetId { .. }
+            | Self::Info { .. }
+            | Self::Groups
+            | Self::CountRecords => 0,
         }
     }
 }
@@ -310,25 +274,6 @@ impl GroupCommand {
     /// The command for the group with this name.
     pub fn on(self, group: Bytes) -> StreamCommand {
         StreamCommand::Group { group, command: self }
-    }
-
-    fn effect(&self) -> Effect {
-        match self {
-            Self::Undelivered | Self::PendingSummary | Self::Pending { .. } | Self::Consumers => {
-                Effect::Reads
-            }
-            // Groups, consumers and pending entries take space, but workers need them to drain a full disk.
-            Self::Create { .. }
-            | Self::CreateConsumer(_)
-            | Self::ReadNew { .. }
-            | Self::ReadPending { .. }
-            | Self::Claim { .. }
-            | Self::AutoClaim { .. }
-            | Self::Acknowledge(_)
-            | Self::SetId { .. }
-            | Self::Destroy
-            | Self::DeleteConsumer(_) => Effect::Removes,
-        }
     }
 
     fn payload_bytes(&self) -> usize {
@@ -341,7 +286,13 @@ impl GroupCommand {
             Self::Acknowledge(ids) => size_of_val(ids.as_slice()),
             Self::Claim { claimant, ids, .. } => claimant.consumer.len() + size_of_val(ids.as_slice()),
             Self::AutoClaim { claimant, .. } => claimant.consumer.len(),
-            _ => 0,
+            Self::Create { .. }
+            | Self::SetId { .. }
+            | Self::Destroy
+            | Self::Undelivered
+            | Self::PendingSummary
+            | Self::Pending { consumer: None, .. }
+            | Self::Consumers => 0,
         }
     }
 }

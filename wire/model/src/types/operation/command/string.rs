@@ -1,6 +1,6 @@
 //! Commands on strings and counters. Negative offsets count from the end, and ranges include both ends.
 
-use super::{BitField, Effect, Presence, items_bytes};
+use super::{BitField, Presence, items_bytes};
 use crate::types::operation::Expiry;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -76,38 +76,6 @@ pub enum StringCommand {
 }
 
 impl StringCommand {
-    pub(super) fn effect(&self) -> Effect {
-        match self {
-            Self::Get
-            | Self::Length
-            | Self::Range { .. }
-            | Self::GetBit(_)
-            | Self::CountBits(_)
-            | Self::FindBit { .. } => Effect::Reads,
-            Self::BitFields(fields) if fields.iter().any(BitField::is_write) => Effect::Stores,
-            Self::BitFields(_) => Effect::Reads,
-            Self::GetAndDelete | Self::GetAndExpire(_) => Effect::Removes,
-            Self::Set { .. }
-            | Self::Append(_)
-            | Self::SetRange { .. }
-            | Self::SetBit { .. }
-            | Self::Increment(_)
-            | Self::AddToSketch(_)
-            | Self::MergeSketch(_)
-            | Self::IncrementDecimal(_) => Effect::Stores,
-        }
-    }
-
-    pub(super) fn is_conditional(&self) -> bool {
-        if let Self::Set { presence, returns_old, .. } = self {
-            return *presence != Presence::Any || *returns_old;
-        }
-        if let Self::BitFields(fields) = self {
-            return fields.iter().any(BitField::is_write);
-        }
-        matches!(self, Self::GetAndDelete | Self::Append(_) | Self::SetRange { .. } | Self::SetBit { .. })
-    }
-
     pub(super) fn payload_bytes(&self) -> usize {
         match self {
             Self::Set { value, .. }
