@@ -7,6 +7,7 @@ mod commands;
 #[cfg(test)]
 mod manual;
 mod refusals;
+mod role;
 mod spec;
 
 #[cfg(test)]

@@ -35,7 +35,13 @@ const DELETES_MAX: usize = 256;
 
 /// Whether a command may change data.
 pub(crate) fn is_write(action: &KeyspaceAction) -> bool {
-    matches!(action, KeyspaceAction::Flush | KeyspaceAction::FlushAll)
+    match action {
+        KeyspaceAction::Flush | KeyspaceAction::FlushAll => true,
+        KeyspaceAction::Scan(_)
+        | KeyspaceAction::Keys(_)
+        | KeyspaceAction::Size
+        | KeyspaceAction::RandomKey => false,
+    }
 }
 
 /// Runs a command on the keyspace of a `SELECT` index. Meanwhile, `listed_bytes` is the size of the keys that

@@ -69,10 +69,14 @@ const NO_SUBSCRIPTION: &str = "changing subscriptions is not supported in a tran
 
 /// Whether an action waits for `EXEC` if it follows `MULTI`.
 pub(crate) fn is_queued(action: &Action) -> bool {
+    use ConnectionAction::*;
+    use TransactionAction::{Discard, Exec, Multi, Unwatch, Watch};
     match action {
-        Action::Transaction(action) => *action == TransactionAction::Unwatch,
-        Action::Connection(action) => !matches!(action, ConnectionAction::Quit | ConnectionAction::Reset),
-        Action::Reply(_)
+        Action::Transaction(Multi | Exec | Discard | Watch(_)) | Action::Connection(Quit | Reset) => false,
+        Action::Transaction(Unwatch)
+        | Action::Connection(Hello { .. } | Auth(_) | Select(_) | Client(_) | Subscription(_) | PubSub(_))
+        | Action::Connection(Sentinel(_) | Role | Info(_) | ConfigGet(_) | Wait { .. } | WaitForSync)
+        | Action::Reply(_)
         | Action::Key { .. }
         | Action::Keys { .. }
         | Action::Pop(_)

@@ -1,8 +1,16 @@
 //! The supported commands. A subcommand is named like `client|id`.
+//!
+//! Each row has a command's name, its arity, its [role](super::role), the keyspaces that it works in, the
+//! positions of its keys, and its parser. No column has a default.
 
 pub(super) mod introspection;
 
-use super::spec::{CommandFamily, KeyPositions, Spec, control, read, write};
+use super::role::CommandRole::{
+    BlockingRead, BlockingWrite, Control, Flush, Login, Logout, Ping, Publish, Query, Read, Report,
+    Subscribe, Survey, Write,
+};
+use super::spec::CommandClass::{Conditional, ConditionalIf, Merged, Transactional};
+use super::spec::{CommandFamily, KeyPositions as Keys, Spec, spec};
 use crate::action::{
     Action, ClientAction, ConnectionAction, KeyspaceAction, ScriptAction, TransactionAction,
 };
@@ -42,293 +50,334 @@ pub(super) static GROUPS: &[CommandFamily] = &[
 ];
 
 static STRINGS: &[Spec] = &[
-    read("get", 2, |r| r.string(StringCommand::Get, Plain)),
-    write("set", -3, string::set).conditional_if("with `NX`, `XX` or `GET`"),
-    write("setex", 4, |r| string::setex(r, Unit::Seconds)),
-    write("psetex", 4, |r| string::setex(r, Unit::Milliseconds)),
-    write("getex", -2, string::getex),
-    read("mget", -2, string::mget).keys(KeyPositions::ALL),
-    write("mset", -3, string::mset).keys(KeyPositions::Range { last: -1, step: 2 }),
-    write("msetnx", -3, compound::msetnx).transactional(KeyPositions::Range { last: -1, step: 2 }),
-    read("strlen", 2, |r| r.string(StringCommand::Length, Plain)),
-    read("getrange", 4, string::getrange),
-    read("substr", 4, string::getrange),
-    write("incr", 2, |r| r.string(StringCommand::Increment(1), Plain)),
-    write("decr", 2, |r| r.string(StringCommand::Increment(-1), Plain)),
-    write("incrby", 3, |r| r.string(StringCommand::Increment(r.integer(2)?), Plain)),
-    write("decrby", 3, string::decrby),
-    write("incrbyfloat", 3, |r| r.string(StringCommand::IncrementDecimal(r.bytes(2)?), Plain)),
-    write("setnx", 3, string::setnx).conditional(),
-    write("getset", 3, string::getset).conditional(),
-    write("getdel", 2, |r| r.string(StringCommand::GetAndDelete, Plain)).conditional(),
-    write("append", 3, |r| r.string(StringCommand::Append(r.bytes(2)?), Plain)).conditional(),
-    write("setrange", 4, string::setrange).conditional(),
+    spec("get", 2, Read, Merged, Keys::ONE, |r| r.string(StringCommand::Get, Plain)),
+    spec("set", -3, Write, ConditionalIf("with `NX`, `XX` or `GET`"), Keys::ONE, string::set),
+    spec("setex", 4, Write, Merged, Keys::ONE, |r| string::setex(r, Unit::Seconds)),
+    spec("psetex", 4, Write, Merged, Keys::ONE, |r| string::setex(r, Unit::Milliseconds)),
+    spec("getex", -2, Write, Merged, Keys::ONE, string::getex),
+    spec("mget", -2, Read, Merged, Keys::ALL, string::mget),
+    spec("mset", -3, Write, Merged, Keys::PAIRS, string::mset),
+    spec("msetnx", -3, Write, Transactional, Keys::PAIRS, compound::msetnx),
+    spec("strlen", 2, Read, Merged, Keys::ONE, |r| r.string(StringCommand::Length, Plain)),
+    spec("getrange", 4, Read, Merged, Keys::ONE, string::getrange),
+    spec("substr", 4, Read, Merged, Keys::ONE, string::getrange),
+    spec("incr", 2, Write, Merged, Keys::ONE, |r| r.string(StringCommand::Increment(1), Plain)),
+    spec("decr", 2, Write, Merged, Keys::ONE, |r| r.string(StringCommand::Increment(-1), Plain)),
+    spec("incrby", 3, Write, Merged, Keys::ONE, |r| r.string(StringCommand::Increment(r.integer(2)?), Plain)),
+    spec("decrby", 3, Write, Merged, Keys::ONE, string::decrby),
+    spec("incrbyfloat", 3, Write, Merged, Keys::ONE, |r| {
+        r.string(StringCommand::IncrementDecimal(r.bytes(2)?), Plain)
+    }),
+    spec("setnx", 3, Write, Conditional, Keys::ONE, string::setnx),
+    spec("getset", 3, Write, Conditional, Keys::ONE, string::getset),
+    spec("getdel", 2, Write, Conditional, Keys::ONE, |r| r.string(StringCommand::GetAndDelete, Plain)),
+    spec("append", 3, Write, Conditional, Keys::ONE, |r| r.string(StringCommand::Append(r.bytes(2)?), Plain)),
+    spec("setrange", 4, Write, Conditional, Keys::ONE, string::setrange),
 ];
 
 static BITS: &[Spec] = &[
-    read("getbit", 3, string::getbit),
-    read("bitcount", -2, string::bitcount),
-    read("bitpos", -3, string::bitpos),
-    write("setbit", 4, string::setbit).conditional(),
-    write("bitfield", -2, bit_fields::bitfield).conditional_if("with `SET` or `INCRBY`"),
-    read("bitfield_ro", -2, bit_fields::bitfield),
+    spec("getbit", 3, Read, Merged, Keys::ONE, string::getbit),
+    spec("bitcount", -2, Read, Merged, Keys::ONE, string::bitcount),
+    spec("bitpos", -3, Read, Merged, Keys::ONE, string::bitpos),
+    spec("setbit", 4, Write, Conditional, Keys::ONE, string::setbit),
+    spec("bitfield", -2, Write, ConditionalIf("with `SET` or `INCRBY`"), Keys::ONE, bit_fields::bitfield),
+    spec("bitfield_ro", -2, Read, Merged, Keys::ONE, bit_fields::bitfield),
 ];
 
 static SKETCHES: &[Spec] = &[
-    write("pfadd", -2, |r| r.string(StringCommand::AddToSketch(r.rest(2).to_vec()), Plain)),
-    read("pfcount", -2, sketch::pfcount).keys(KeyPositions::ALL),
-    write("pfmerge", -2, sketch::pfmerge).keys(KeyPositions::ALL),
+    spec("pfadd", -2, Write, Merged, Keys::ONE, |r| {
+        r.string(StringCommand::AddToSketch(r.rest(2).to_vec()), Plain)
+    }),
+    spec("pfcount", -2, Read, Merged, Keys::ALL, sketch::pfcount),
+    spec("pfmerge", -2, Write, Merged, Keys::ALL, sketch::pfmerge),
 ];
 
 static KEYS: &[Spec] = &[
-    write("rename", 3, compound::rename).transactional(KeyPositions::TWO),
-    write("renamenx", 3, compound::renamenx).transactional(KeyPositions::TWO),
-    write("copy", -3, compound::copy).transactional(KeyPositions::TWO),
-    write("del", -2, |r| key::count(r, KeyCommand::Delete)).keys(KeyPositions::ALL),
-    write("unlink", -2, |r| key::count(r, KeyCommand::Delete)).keys(KeyPositions::ALL),
-    read("exists", -2, |r| key::count(r, KeyCommand::Kind)).keys(KeyPositions::ALL),
-    read("touch", -2, |r| key::count(r, KeyCommand::Kind)).keys(KeyPositions::ALL),
-    read("type", 2, |r| r.any_type(KeyCommand::Kind, Plain)),
-    read("ttl", 2, |r| r.any_type(KeyCommand::TimeToLive, Shape::Seconds)),
-    read("pttl", 2, |r| r.any_type(KeyCommand::TimeToLive, Plain)),
-    read("expiretime", 2, |r| r.any_type(KeyCommand::ExpiryTime, Shape::Seconds)),
-    read("pexpiretime", 2, |r| r.any_type(KeyCommand::ExpiryTime, Plain)),
-    write("expire", -3, |r| expire(r, Unit::Seconds)),
-    write("pexpire", -3, |r| expire(r, Unit::Milliseconds)),
-    write("expireat", -3, |r| expire(r, Unit::UnixSeconds)),
-    write("pexpireat", -3, |r| expire(r, Unit::UnixMilliseconds)),
-    write("persist", 2, |r| r.any_type(KeyCommand::Persist, Plain)),
-    read("scan", -2, scan::keyspace).on_keyspace().in_script(),
-    read("keys", 2, scan::keys).on_keyspace().in_script(),
-    read("dbsize", 1, |_| Ok(Action::Keyspace(KeyspaceAction::Size))).on_keyspace(),
-    read("randomkey", 1, |_| Ok(Action::Keyspace(KeyspaceAction::RandomKey))).on_keyspace(),
-    write("flushdb", -1, |r| key::flush(r, KeyspaceAction::Flush)).on_keyspace(),
-    write("flushall", -1, |r| key::flush(r, KeyspaceAction::FlushAll)).on_keyspace(),
+    spec("rename", 3, Write, Transactional, Keys::TWO, compound::rename),
+    spec("renamenx", 3, Write, Transactional, Keys::TWO, compound::renamenx),
+    spec("copy", -3, Write, Transactional, Keys::TWO, compound::copy),
+    spec("del", -2, Write, Merged, Keys::ALL, |r| key::count(r, KeyCommand::Delete)),
+    spec("unlink", -2, Write, Merged, Keys::ALL, |r| key::count(r, KeyCommand::Delete)),
+    spec("exists", -2, Read, Merged, Keys::ALL, |r| key::count(r, KeyCommand::Kind)),
+    spec("touch", -2, Read, Merged, Keys::ALL, |r| key::count(r, KeyCommand::Kind)),
+    spec("type", 2, Read, Merged, Keys::ONE, |r| r.any_type(KeyCommand::Kind, Plain)),
+    spec("ttl", 2, Read, Merged, Keys::ONE, |r| r.any_type(KeyCommand::TimeToLive, Shape::Seconds)),
+    spec("pttl", 2, Read, Merged, Keys::ONE, |r| r.any_type(KeyCommand::TimeToLive, Plain)),
+    spec("expiretime", 2, Read, Merged, Keys::ONE, |r| r.any_type(KeyCommand::ExpiryTime, Shape::Seconds)),
+    spec("pexpiretime", 2, Read, Merged, Keys::ONE, |r| r.any_type(KeyCommand::ExpiryTime, Plain)),
+    spec("expire", -3, Write, Merged, Keys::ONE, |r| expire(r, Unit::Seconds)),
+    spec("pexpire", -3, Write, Merged, Keys::ONE, |r| expire(r, Unit::Milliseconds)),
+    spec("expireat", -3, Write, Merged, Keys::ONE, |r| expire(r, Unit::UnixSeconds)),
+    spec("pexpireat", -3, Write, Merged, Keys::ONE, |r| expire(r, Unit::UnixMilliseconds)),
+    spec("persist", 2, Write, Merged, Keys::ONE, |r| r.any_type(KeyCommand::Persist, Plain)),
+    spec("scan", -2, Read, Merged, Keys::None, scan::keyspace),
+    spec("keys", 2, Read, Merged, Keys::None, scan::keys),
+    spec("dbsize", 1, Survey, Merged, Keys::None, |_| Ok(Action::Keyspace(KeyspaceAction::Size))),
+    spec("randomkey", 1, Survey, Merged, Keys::None, |_| Ok(Action::Keyspace(KeyspaceAction::RandomKey))),
+    spec("flushdb", -1, Flush, Merged, Keys::None, |r| key::flush(r, KeyspaceAction::Flush)),
+    spec("flushall", -1, Flush, Merged, Keys::None, |r| key::flush(r, KeyspaceAction::FlushAll)),
 ];
 
 static HASHES: &[Spec] = &[
-    write("hset", -4, |r| hash::set(r, Plain)),
-    write("hmset", -4, |r| hash::set(r, Shape::Ok)),
-    write("hdel", -3, |r| r.hash(MapCommand::Remove(r.rest(2).to_vec()), Plain)),
-    write("hincrby", 4, hash::incrby),
-    write("hincrbyfloat", 4, hash::incrbyfloat),
-    read("hget", 3, |r| hash::get(r, Shape::First)),
-    read("hmget", -3, |r| hash::get(r, Plain)),
-    read("hgetall", 2, |r| r.hash(MapCommand::All, Shape::Map)),
-    read("hkeys", 2, |r| r.hash(MapCommand::Fields, Plain)),
-    read("hvals", 2, |r| r.hash(MapCommand::Values, Plain)),
-    read("hlen", 2, |r| r.hash(MapCommand::Length, Plain)),
-    read("hexists", 3, |r| hash::get(r, Shape::FirstExists)),
-    read("hstrlen", 3, |r| hash::get(r, Shape::FirstLength)),
-    read("hscan", -3, scan::hash),
-    read("hrandfield", -2, hash::random),
-    write("hsetnx", 4, hash::setnx).conditional(),
+    spec("hset", -4, Write, Merged, Keys::ONE, |r| hash::set(r, Plain)),
+    spec("hmset", -4, Write, Merged, Keys::ONE, |r| hash::set(r, Shape::Ok)),
+    spec("hdel", -3, Write, Merged, Keys::ONE, |r| r.hash(MapCommand::Remove(r.rest(2).to_vec()), Plain)),
+    spec("hincrby", 4, Write, Merged, Keys::ONE, hash::incrby),
+    spec("hincrbyfloat", 4, Write, Merged, Keys::ONE, hash::incrbyfloat),
+    spec("hget", 3, Read, Merged, Keys::ONE, |r| hash::get(r, Shape::First)),
+    spec("hmget", -3, Read, Merged, Keys::ONE, |r| hash::get(r, Plain)),
+    spec("hgetall", 2, Read, Merged, Keys::ONE, |r| r.hash(MapCommand::All, Shape::Map)),
+    spec("hkeys", 2, Read, Merged, Keys::ONE, |r| r.hash(MapCommand::Fields, Plain)),
+    spec("hvals", 2, Read, Merged, Keys::ONE, |r| r.hash(MapCommand::Values, Plain)),
+    spec("hlen", 2, Read, Merged, Keys::ONE, |r| r.hash(MapCommand::Length, Plain)),
+    spec("hexists", 3, Read, Merged, Keys::ONE, |r| hash::get(r, Shape::FirstExists)),
+    spec("hstrlen", 3, Read, Merged, Keys::ONE, |r| hash::get(r, Shape::FirstLength)),
+    spec("hscan", -3, Read, Merged, Keys::ONE, scan::hash),
+    spec("hrandfield", -2, Read, Merged, Keys::ONE, hash::random),
+    spec("hsetnx", 4, Write, Conditional, Keys::ONE, hash::setnx),
 ];
 
 static SETS: &[Spec] = &[
-    write("sadd", -3, |r| r.set(SetCommand::Add(r.rest(2).to_vec()), Plain)),
-    write("srem", -3, |r| r.set(SetCommand::Remove(r.rest(2).to_vec()), Plain)),
-    read("smembers", 2, |r| r.set(SetCommand::Members, Shape::Set)),
-    read("sismember", 3, |r| set::contains(r, Shape::First)),
-    read("smismember", -3, |r| set::contains(r, Plain)),
-    read("scard", 2, |r| r.set(SetCommand::Length, Plain)),
-    read("sscan", -3, scan::set),
-    read("srandmember", -2, set::random),
-    read("sinter", -2, |r| algebra::sets(r, Operator::Intersection)).keys(KeyPositions::ALL),
-    read("sunion", -2, |r| algebra::sets(r, Operator::Union)).keys(KeyPositions::ALL),
-    read("sdiff", -2, |r| algebra::sets(r, Operator::Difference)).keys(KeyPositions::ALL),
-    read("sintercard", -3, algebra::sintercard).keys(KeyPositions::Counted(1)),
-    write("spop", -2, set::pop).conditional(),
-    write("smove", 4, compound::smove).transactional(KeyPositions::TWO),
-    write("sinterstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Intersection)))
-        .transactional(KeyPositions::ALL),
-    write("sunionstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Union)))
-        .transactional(KeyPositions::ALL),
-    write("sdiffstore", -3, |r| compound::store(r, |r| algebra::sets(r, Operator::Difference)))
-        .transactional(KeyPositions::ALL),
+    spec("sadd", -3, Write, Merged, Keys::ONE, |r| r.set(SetCommand::Add(r.rest(2).to_vec()), Plain)),
+    spec("srem", -3, Write, Merged, Keys::ONE, |r| r.set(SetCommand::Remove(r.rest(2).to_vec()), Plain)),
+    spec("smembers", 2, Read, Merged, Keys::ONE, |r| r.set(SetCommand::Members, Shape::Set)),
+    spec("sismember", 3, Read, Merged, Keys::ONE, |r| set::contains(r, Shape::First)),
+    spec("smismember", -3, Read, Merged, Keys::ONE, |r| set::contains(r, Plain)),
+    spec("scard", 2, Read, Merged, Keys::ONE, |r| r.set(SetCommand::Length, Plain)),
+    spec("sscan", -3, Read, Merged, Keys::ONE, scan::set),
+    spec("srandmember", -2, Read, Merged, Keys::ONE, set::random),
+    spec("sinter", -2, Read, Merged, Keys::ALL, |r| algebra::sets(r, Operator::Intersection)),
+    spec("sunion", -2, Read, Merged, Keys::ALL, |r| algebra::sets(r, Operator::Union)),
+    spec("sdiff", -2, Read, Merged, Keys::ALL, |r| algebra::sets(r, Operator::Difference)),
+    spec("sintercard", -3, Read, Merged, Keys::Counted(1), algebra::sintercard),
+    spec("spop", -2, Write, Conditional, Keys::ONE, set::pop),
+    spec("smove", 4, Write, Transactional, Keys::TWO, compound::smove),
+    spec("sinterstore", -3, Write, Transactional, Keys::ALL, |r| {
+        compound::store(r, |r| algebra::sets(r, Operator::Intersection))
+    }),
+    spec("sunionstore", -3, Write, Transactional, Keys::ALL, |r| {
+        compound::store(r, |r| algebra::sets(r, Operator::Union))
+    }),
+    spec("sdiffstore", -3, Write, Transactional, Keys::ALL, |r| {
+        compound::store(r, |r| algebra::sets(r, Operator::Difference))
+    }),
 ];
 
 static SORTED_SETS: &[Spec] = &[
-    write("zadd", -4, sorted_set::add).conditional_if("with `NX`, `XX`, `GT` or `LT`"),
-    write("zincrby", 4, sorted_set::add),
-    write("zrem", -3, |r| r.sorted_set(SortedSetCommand::Remove(r.rest(2).to_vec()), Plain)),
-    write("zremrangebyscore", 4, |r| range::remove(r, By::Score)),
-    write("zremrangebyrank", 4, |r| range::remove(r, By::Rank)),
-    write("zremrangebylex", 4, |r| range::remove(r, By::Name)),
-    read("zscore", 3, |r| sorted_set::scores(r, Shape::First)),
-    read("zmscore", -3, |r| sorted_set::scores(r, Plain)),
-    read("zcard", 2, |r| r.sorted_set(SortedSetCommand::Length, Plain)),
-    read("zcount", 4, |r| range::count(r, By::Score)),
-    read("zlexcount", 4, |r| range::count(r, By::Name)),
-    read("zrank", -3, |r| sorted_set::rank(r, Front)),
-    read("zrevrank", -3, |r| sorted_set::rank(r, Back)),
-    read("zrange", -4, |r| range::read(r, None)),
-    read("zrevrange", -4, |r| range::read(r, Some((By::Rank, Back)))),
-    read("zrangebyscore", -4, |r| range::read(r, Some((By::Score, Front)))),
-    read("zrevrangebyscore", -4, |r| range::read(r, Some((By::Score, Back)))),
-    read("zrangebylex", -4, |r| range::read(r, Some((By::Name, Front)))),
-    read("zrevrangebylex", -4, |r| range::read(r, Some((By::Name, Back)))),
-    read("zscan", -3, scan::sorted_set),
-    read("zrandmember", -2, sorted_set::random),
-    read("zinter", -3, |r| algebra::sorted_sets(r, Operator::Intersection)).keys(KeyPositions::Counted(1)),
-    read("zunion", -3, |r| algebra::sorted_sets(r, Operator::Union)).keys(KeyPositions::Counted(1)),
-    read("zdiff", -3, |r| algebra::sorted_sets(r, Operator::Difference)).keys(KeyPositions::Counted(1)),
-    read("zintercard", -3, algebra::zintercard).keys(KeyPositions::Counted(1)),
-    write("zpopmin", -2, |r| sorted_set::pop(r, Front)).conditional(),
-    write("zpopmax", -2, |r| sorted_set::pop(r, Back)).conditional(),
-    write("zmpop", -4, |r| pop::many(r, PopType::SortedSet)).keys(KeyPositions::Counted(1)).conditional(),
-    write("bzpopmin", -3, |r| pop::one(r, PopType::SortedSet, Front)).blocking(KeyPositions::ALL_BUT_LAST),
-    write("bzpopmax", -3, |r| pop::one(r, PopType::SortedSet, Back)).blocking(KeyPositions::ALL_BUT_LAST),
-    write("bzmpop", -5, |r| pop::many_blocking(r, PopType::SortedSet)).blocking(KeyPositions::Counted(2)),
-    write("zinterstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Intersection)))
-        .transactional(KeyPositions::OneThenCounted),
-    write("zunionstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Union)))
-        .transactional(KeyPositions::OneThenCounted),
-    write("zdiffstore", -4, |r| compound::store(r, |r| algebra::sorted_sets(r, Operator::Difference)))
-        .transactional(KeyPositions::OneThenCounted),
-    write("zrangestore", -5, |r| compound::store(r, |r| range::read(r, None)))
-        .transactional(KeyPositions::TWO),
+    spec("zadd", -4, Write, ConditionalIf("with `NX`, `XX`, `GT` or `LT`"), Keys::ONE, sorted_set::add),
+    spec("zincrby", 4, Write, Merged, Keys::ONE, sorted_set::add),
+    spec("zrem", -3, Write, Merged, Keys::ONE, |r| {
+        r.sorted_set(SortedSetCommand::Remove(r.rest(2).to_vec()), Plain)
+    }),
+    spec("zremrangebyscore", 4, Write, Merged, Keys::ONE, |r| range::remove(r, By::Score)),
+    spec("zremrangebyrank", 4, Write, Merged, Keys::ONE, |r| range::remove(r, By::Rank)),
+    spec("zremrangebylex", 4, Write, Merged, Keys::ONE, |r| range::remove(r, By::Name)),
+    spec("zscore", 3, Read, Merged, Keys::ONE, |r| sorted_set::scores(r, Shape::First)),
+    spec("zmscore", -3, Read, Merged, Keys::ONE, |r| sorted_set::scores(r, Plain)),
+    spec("zcard", 2, Read, Merged, Keys::ONE, |r| r.sorted_set(SortedSetCommand::Length, Plain)),
+    spec("zcount", 4, Read, Merged, Keys::ONE, |r| range::count(r, By::Score)),
+    spec("zlexcount", 4, Read, Merged, Keys::ONE, |r| range::count(r, By::Name)),
+    spec("zrank", -3, Read, Merged, Keys::ONE, |r| sorted_set::rank(r, Front)),
+    spec("zrevrank", -3, Read, Merged, Keys::ONE, |r| sorted_set::rank(r, Back)),
+    spec("zrange", -4, Read, Merged, Keys::ONE, |r| range::read(r, None)),
+    spec("zrevrange", -4, Read, Merged, Keys::ONE, |r| range::read(r, Some((By::Rank, Back)))),
+    spec("zrangebyscore", -4, Read, Merged, Keys::ONE, |r| range::read(r, Some((By::Score, Front)))),
+    spec("zrevrangebyscore", -4, Read, Merged, Keys::ONE, |r| range::read(r, Some((By::Score, Back)))),
+    spec("zrangebylex", -4, Read, Merged, Keys::ONE, |r| range::read(r, Some((By::Name, Front)))),
+    spec("zrevrangebylex", -4, Read, Merged, Keys::ONE, |r| range::read(r, Some((By::Name, Back)))),
+    spec("zscan", -3, Read, Merged, Keys::ONE, scan::sorted_set),
+    spec("zrandmember", -2, Read, Merged, Keys::ONE, sorted_set::random),
+    spec("zinter", -3, Read, Merged, Keys::Counted(1), |r| algebra::sorted_sets(r, Operator::Intersection)),
+    spec("zunion", -3, Read, Merged, Keys::Counted(1), |r| algebra::sorted_sets(r, Operator::Union)),
+    spec("zdiff", -3, Read, Merged, Keys::Counted(1), |r| algebra::sorted_sets(r, Operator::Difference)),
+    spec("zintercard", -3, Read, Merged, Keys::Counted(1), algebra::zintercard),
+    spec("zpopmin", -2, Write, Conditional, Keys::ONE, |r| sorted_set::pop(r, Front)),
+    spec("zpopmax", -2, Write, Conditional, Keys::ONE, |r| sorted_set::pop(r, Back)),
+    spec("zmpop", -4, Write, Conditional, Keys::Counted(1), |r| pop::many(r, PopType::SortedSet)),
+    spec("bzpopmin", -3, BlockingWrite, Conditional, Keys::ALL_BUT_LAST, |r| {
+        pop::one(r, PopType::SortedSet, Front)
+    }),
+    spec("bzpopmax", -3, BlockingWrite, Conditional, Keys::ALL_BUT_LAST, |r| {
+        pop::one(r, PopType::SortedSet, Back)
+    }),
+    spec("bzmpop", -5, BlockingWrite, Conditional, Keys::Counted(2), |r| {
+        pop::many_blocking(r, PopType::SortedSet)
+    }),
+    spec("zinterstore", -4, Write, Transactional, Keys::OneThenCounted, |r| {
+        compound::store(r, |r| algebra::sorted_sets(r, Operator::Intersection))
+    }),
+    spec("zunionstore", -4, Write, Transactional, Keys::OneThenCounted, |r| {
+        compound::store(r, |r| algebra::sorted_sets(r, Operator::Union))
+    }),
+    spec("zdiffstore", -4, Write, Transactional, Keys::OneThenCounted, |r| {
+        compound::store(r, |r| algebra::sorted_sets(r, Operator::Difference))
+    }),
+    spec("zrangestore", -5, Write, Transactional, Keys::TWO, |r| {
+        compound::store(r, |r| range::read(r, None))
+    }),
 ];
 
 static LISTS: &[Spec] = &[
-    write("lpush", -3, |r| list::push(r, Front)),
-    write("rpush", -3, |r| list::push(r, Back)),
-    write("lpushx", -3, |r| list::push_if_exists(r, Front)),
-    write("rpushx", -3, |r| list::push_if_exists(r, Back)),
-    write("linsert", 5, list::insert),
-    write("lset", 4, list::set),
-    write("lrem", 4, list::remove),
-    write("ltrim", 4, |r| r.list(ListCommand::Trim(r.integer(2)?, r.integer(3)?), Plain)),
-    read("lrange", 4, |r| r.list(ListCommand::Range(r.integer(2)?, r.integer(3)?), Plain)),
-    read("llen", 2, |r| r.list(ListCommand::Length, Plain)),
-    read("lindex", 3, list::get),
-    read("lpos", -3, list::find),
-    write("lpop", -2, |r| list::pop(r, Front)).conditional(),
-    write("rpop", -2, |r| list::pop(r, Back)).conditional(),
-    write("lmpop", -4, |r| pop::many(r, PopType::List)).keys(KeyPositions::Counted(1)).conditional(),
-    write("blpop", -3, |r| pop::one(r, PopType::List, Front)).blocking(KeyPositions::ALL_BUT_LAST),
-    write("brpop", -3, |r| pop::one(r, PopType::List, Back)).blocking(KeyPositions::ALL_BUT_LAST),
-    write("blmpop", -5, |r| pop::many_blocking(r, PopType::List)).blocking(KeyPositions::Counted(2)),
-    write("lmove", 5, compound::lmove).transactional(KeyPositions::TWO),
-    write("blmove", 6, compound::lmove).blocking_move(),
-    write("rpoplpush", 3, compound::rpoplpush).transactional(KeyPositions::TWO),
-    write("brpoplpush", 4, compound::rpoplpush).blocking_move(),
+    spec("lpush", -3, Write, Merged, Keys::ONE, |r| list::push(r, Front)),
+    spec("rpush", -3, Write, Merged, Keys::ONE, |r| list::push(r, Back)),
+    spec("lpushx", -3, Write, Merged, Keys::ONE, |r| list::push_if_exists(r, Front)),
+    spec("rpushx", -3, Write, Merged, Keys::ONE, |r| list::push_if_exists(r, Back)),
+    spec("linsert", 5, Write, Merged, Keys::ONE, list::insert),
+    spec("lset", 4, Write, Merged, Keys::ONE, list::set),
+    spec("lrem", 4, Write, Merged, Keys::ONE, list::remove),
+    spec("ltrim", 4, Write, Merged, Keys::ONE, |r| {
+        r.list(ListCommand::Trim(r.integer(2)?, r.integer(3)?), Plain)
+    }),
+    spec("lrange", 4, Read, Merged, Keys::ONE, |r| {
+        r.list(ListCommand::Range(r.integer(2)?, r.integer(3)?), Plain)
+    }),
+    spec("llen", 2, Read, Merged, Keys::ONE, |r| r.list(ListCommand::Length, Plain)),
+    spec("lindex", 3, Read, Merged, Keys::ONE, list::get),
+    spec("lpos", -3, Read, Merged, Keys::ONE, list::find),
+    spec("lpop", -2, Write, Conditional, Keys::ONE, |r| list::pop(r, Front)),
+    spec("rpop", -2, Write, Conditional, Keys::ONE, |r| list::pop(r, Back)),
+    spec("lmpop", -4, Write, Conditional, Keys::Counted(1), |r| pop::many(r, PopType::List)),
+    spec("blpop", -3, BlockingWrite, Conditional, Keys::ALL_BUT_LAST, |r| pop::one(r, PopType::List, Front)),
+    spec("brpop", -3, BlockingWrite, Conditional, Keys::ALL_BUT_LAST, |r| pop::one(r, PopType::List, Back)),
+    spec("blmpop", -5, BlockingWrite, Conditional, Keys::Counted(2), |r| {
+        pop::many_blocking(r, PopType::List)
+    }),
+    spec("lmove", 5, Write, Transactional, Keys::TWO, compound::lmove),
+    spec("blmove", 6, BlockingWrite, Transactional, Keys::TWO, compound::lmove),
+    spec("rpoplpush", 3, Write, Transactional, Keys::TWO, compound::rpoplpush),
+    spec("brpoplpush", 4, BlockingWrite, Transactional, Keys::TWO, compound::rpoplpush),
 ];
 
 static STREAMS: &[Spec] = &[
-    write("xadd", -5, stream::add).on_stream(),
-    write("xtrim", -4, stream::trim).on_stream(),
-    write("xdel", -3, stream::delete).on_stream(),
-    write("xsetid", -3, stream::set_id).on_stream(),
-    read("xlen", 2, stream::length).on_stream(),
-    read("xrange", -4, |r| stream::range(r, Front)).on_stream(),
-    read("xrevrange", -4, |r| stream::range(r, Back)).on_stream(),
-    read("xread", -4, stream_read::read).on_streams(1),
-    write("xreadgroup", -7, stream_read::read).on_streams(4),
-    write("xack", -4, stream_group::acknowledge).on_stream(),
-    read("xpending", -3, stream_group::pending).on_stream(),
-    write("xclaim", -6, stream_group::claim).on_stream(),
-    write("xautoclaim", -6, stream_group::auto_claim).on_stream(),
-    write("xgroup|create", -5, stream_group::create).on_stream_second(),
-    write("xgroup|setid", -5, stream_group::set_id).on_stream_second(),
-    write("xgroup|destroy", 4, |r| stream_group::on_group(r, GroupCommand::Destroy)).on_stream_second(),
-    write("xgroup|createconsumer", 5, |r| {
+    spec("xadd", -5, Write, Transactional, Keys::ONE, stream::add),
+    spec("xtrim", -4, Write, Transactional, Keys::ONE, stream::trim),
+    spec("xdel", -3, Write, Transactional, Keys::ONE, stream::delete),
+    spec("xsetid", -3, Write, Transactional, Keys::ONE, stream::set_id),
+    spec("xlen", 2, Read, Transactional, Keys::ONE, stream::length),
+    spec("xrange", -4, Read, Transactional, Keys::ONE, |r| stream::range(r, Front)),
+    spec("xrevrange", -4, Read, Transactional, Keys::ONE, |r| stream::range(r, Back)),
+    spec("xread", -4, BlockingRead, Transactional, Keys::AfterStreams(1), stream_read::read),
+    spec("xreadgroup", -7, BlockingWrite, Transactional, Keys::AfterStreams(4), stream_read::read),
+    spec("xack", -4, Write, Transactional, Keys::ONE, stream_group::acknowledge),
+    spec("xpending", -3, Read, Transactional, Keys::ONE, stream_group::pending),
+    spec("xclaim", -6, Write, Transactional, Keys::ONE, stream_group::claim),
+    spec("xautoclaim", -6, Write, Transactional, Keys::ONE, stream_group::auto_claim),
+    spec("xgroup|create", -5, Write, Transactional, Keys::Second, stream_group::create),
+    spec("xgroup|setid", -5, Write, Transactional, Keys::Second, stream_group::set_id),
+    spec("xgroup|destroy", 4, Write, Transactional, Keys::Second, |r| {
+        stream_group::on_group(r, GroupCommand::Destroy)
+    }),
+    spec("xgroup|createconsumer", 5, Write, Transactional, Keys::Second, |r| {
         stream_group::on_group(r, GroupCommand::CreateConsumer(r.bytes(4)?))
-    })
-    .on_stream_second(),
-    write("xgroup|delconsumer", 5, |r| stream_group::on_group(r, GroupCommand::DeleteConsumer(r.bytes(4)?)))
-        .on_stream_second(),
-    control("xgroup|help", 2, introspection::help),
-    read("xinfo|stream", -3, stream_group::info).on_stream_second(),
-    read("xinfo|groups", 3, stream_group::groups).on_stream_second(),
-    read("xinfo|consumers", 4, |r| stream_group::on_group(r, GroupCommand::Consumers)).on_stream_second(),
-    control("xinfo|help", 2, introspection::help),
+    }),
+    spec("xgroup|delconsumer", 5, Write, Transactional, Keys::Second, |r| {
+        stream_group::on_group(r, GroupCommand::DeleteConsumer(r.bytes(4)?))
+    }),
+    spec("xgroup|help", 2, Report, Merged, Keys::None, introspection::help),
+    spec("xinfo|stream", -3, Read, Transactional, Keys::Second, stream_group::info),
+    spec("xinfo|groups", 3, Read, Transactional, Keys::Second, stream_group::groups),
+    spec("xinfo|consumers", 4, Read, Transactional, Keys::Second, |r| {
+        stream_group::on_group(r, GroupCommand::Consumers)
+    }),
+    spec("xinfo|help", 2, Report, Merged, Keys::None, introspection::help),
 ];
 
 static PUBSUB: &[Spec] = &[
-    control("publish", 3, pubsub::publish).in_script(),
-    control("subscribe", -2, |r| pubsub::subscribe(r, TopicKind::Channel)),
-    control("psubscribe", -2, |r| pubsub::subscribe(r, TopicKind::Pattern)),
-    control("unsubscribe", -1, |r| pubsub::unsubscribe(r, TopicKind::Channel)),
-    control("punsubscribe", -1, |r| pubsub::unsubscribe(r, TopicKind::Pattern)),
-    control("pubsub|channels", -2, pubsub::channels),
-    control("pubsub|numsub", -2, |r| pubsub::query(PubSubQuery::Subscribers(r.rest(2).to_vec()))),
-    control("pubsub|numpat", 2, |_| pubsub::query(PubSubQuery::Patterns)),
-    control("pubsub|help", 2, introspection::help),
+    spec("publish", 3, Publish, Merged, Keys::None, pubsub::publish),
+    spec("subscribe", -2, Subscribe, Merged, Keys::None, |r| pubsub::subscribe(r, TopicKind::Channel)),
+    spec("psubscribe", -2, Subscribe, Merged, Keys::None, |r| pubsub::subscribe(r, TopicKind::Pattern)),
+    spec("unsubscribe", -1, Subscribe, Merged, Keys::None, |r| pubsub::unsubscribe(r, TopicKind::Channel)),
+    spec("punsubscribe", -1, Subscribe, Merged, Keys::None, |r| pubsub::unsubscribe(r, TopicKind::Pattern)),
+    spec("pubsub|channels", -2, Report, Merged, Keys::None, pubsub::channels),
+    spec("pubsub|numsub", -2, Report, Merged, Keys::None, |r| {
+        pubsub::query(PubSubQuery::Subscribers(r.rest(2).to_vec()))
+    }),
+    spec("pubsub|numpat", 2, Report, Merged, Keys::None, |_| pubsub::query(PubSubQuery::Patterns)),
+    spec("pubsub|help", 2, Report, Merged, Keys::None, introspection::help),
 ];
 
 static TRANSACTIONS: &[Spec] = &[
-    control("multi", 1, |_| Ok(Action::Transaction(TransactionAction::Multi))),
-    control("exec", 1, |_| Ok(Action::Transaction(TransactionAction::Exec))),
-    control("discard", 1, |_| Ok(Action::Transaction(TransactionAction::Discard))),
-    control("unwatch", 1, |_| Ok(Action::Transaction(TransactionAction::Unwatch))),
-    control("watch", -2, key::watch).keys(KeyPositions::ALL).conditional(),
+    spec("multi", 1, Control, Merged, Keys::None, |_| Ok(Action::Transaction(TransactionAction::Multi))),
+    spec("exec", 1, Control, Merged, Keys::None, |_| Ok(Action::Transaction(TransactionAction::Exec))),
+    spec("discard", 1, Control, Merged, Keys::None, |_| Ok(Action::Transaction(TransactionAction::Discard))),
+    spec("unwatch", 1, Control, Merged, Keys::None, |_| Ok(Action::Transaction(TransactionAction::Unwatch))),
+    spec("watch", -2, Control, Conditional, Keys::ALL, key::watch),
 ];
 
 static SCRIPTS: &[Spec] = &[
-    control("eval", -3, script::eval).keys(KeyPositions::Counted(2)).conditional_if("if the script writes"),
-    control("evalsha", -3, script::evalsha)
-        .keys(KeyPositions::Counted(2))
-        .conditional_if("if the script writes"),
-    control("eval_ro", -3, script::eval).keys(KeyPositions::Counted(2)),
-    control("evalsha_ro", -3, script::evalsha).keys(KeyPositions::Counted(2)),
-    control("script|load", 3, |r| Ok(Action::Script(ScriptAction::Load(r.bytes(2)?)))),
-    control("script|exists", -3, script::exists),
-    control("script|flush", -2, script::flush),
-    control("script|help", 2, introspection::help),
-    control("function|flush", -2, script::flush_functions),
-    control("function|list", -2, script::list_functions),
-    control("function|help", 2, introspection::help),
+    spec("eval", -3, Control, ConditionalIf("if the script writes"), Keys::Counted(2), script::eval),
+    spec("evalsha", -3, Control, ConditionalIf("if the script writes"), Keys::Counted(2), script::evalsha),
+    spec("eval_ro", -3, Control, Merged, Keys::Counted(2), script::eval),
+    spec("evalsha_ro", -3, Control, Merged, Keys::Counted(2), script::evalsha),
+    spec("script|load", 3, Control, Merged, Keys::None, |r| {
+        Ok(Action::Script(ScriptAction::Load(r.bytes(2)?)))
+    }),
+    spec("script|exists", -3, Control, Merged, Keys::None, script::exists),
+    spec("script|flush", -2, Control, Merged, Keys::None, script::flush),
+    spec("script|help", 2, Report, Merged, Keys::None, introspection::help),
+    spec("function|flush", -2, Control, Merged, Keys::None, script::flush_functions),
+    spec("function|list", -2, Control, Merged, Keys::None, script::list_functions),
+    spec("function|help", 2, Report, Merged, Keys::None, introspection::help),
 ];
 
 static CONNECTION: &[Spec] = &[
-    control("hello", -1, connection::hello).before_login(),
-    control("auth", -2, connection::auth).before_login(),
-    control("quit", -1, |_| Ok(Action::Connection(ConnectionAction::Quit))).before_login(),
-    control("reset", 1, |_| Ok(Action::Connection(ConnectionAction::Reset))).before_login(),
-    control("ping", -1, connection::ping).in_script(),
-    control("echo", 2, |r| Ok(Action::Reply(Frame::Bulk(r.bytes(1)?)))).in_script(),
-    control("select", 2, connection::select).in_script(),
-    control("wait", 3, connection::wait),
-    control("waitaof", 4, connection::waitaof),
-    control("client|setname", 3, connection::set_name),
-    control("client|getname", 2, |_| connection::client(ClientAction::GetName)),
-    control("client|setinfo", 4, connection::set_info),
-    control("client|id", 2, |_| connection::client(ClientAction::Id)),
-    control("client|info", 2, |_| connection::client(ClientAction::Info)),
-    control("client|list", -2, connection::list_clients),
-    control("client|no-evict", 3, connection::ignored_switch),
-    control("client|no-touch", 3, connection::ignored_switch),
-    control("client|help", 2, introspection::help),
+    spec("hello", -1, Login, Merged, Keys::None, connection::hello),
+    spec("auth", -2, Login, Merged, Keys::None, connection::auth),
+    spec("quit", -1, Logout, Merged, Keys::None, |_| Ok(Action::Connection(ConnectionAction::Quit))),
+    spec("reset", 1, Logout, Merged, Keys::None, |_| Ok(Action::Connection(ConnectionAction::Reset))),
+    spec("ping", -1, Ping, Merged, Keys::None, connection::ping),
+    spec("echo", 2, Query, Merged, Keys::None, |r| Ok(Action::Reply(Frame::Bulk(r.bytes(1)?)))),
+    spec("select", 2, Query, Merged, Keys::None, connection::select),
+    spec("wait", 3, Report, Merged, Keys::None, connection::wait),
+    spec("waitaof", 4, Control, Merged, Keys::None, connection::waitaof),
+    spec("client|setname", 3, Control, Merged, Keys::None, connection::set_name),
+    spec("client|getname", 2, Control, Merged, Keys::None, |_| connection::client(ClientAction::GetName)),
+    spec("client|setinfo", 4, Control, Merged, Keys::None, connection::set_info),
+    spec("client|id", 2, Control, Merged, Keys::None, |_| connection::client(ClientAction::Id)),
+    spec("client|info", 2, Control, Merged, Keys::None, |_| connection::client(ClientAction::Info)),
+    spec("client|list", -2, Control, Merged, Keys::None, connection::list_clients),
+    spec("client|no-evict", 3, Control, Merged, Keys::None, connection::ignored_switch),
+    spec("client|no-touch", 3, Control, Merged, Keys::None, connection::ignored_switch),
+    spec("client|help", 2, Report, Merged, Keys::None, introspection::help),
 ];
 
 static SERVER: &[Spec] = &[
-    control("time", 1, connection::time).in_script(),
-    control("info", -1, connection::info).in_script(),
-    control("role", 1, |_| Ok(Action::Connection(ConnectionAction::Role))),
-    control("config|get", -3, connection::config_get),
-    control("config|help", 2, introspection::help),
-    read("memory|usage", -3, key::memory_usage).keys(KeyPositions::Second),
-    control("memory|help", 2, introspection::help),
-    control("command", -1, introspection::info),
-    control("command|count", 2, introspection::count),
-    control("command|info", -2, introspection::info),
-    control("command|docs", -2, introspection::docs),
-    control("command|list", -2, introspection::list),
-    control("command|getkeys", -3, introspection::keys),
-    control("command|help", 2, introspection::help),
+    spec("time", 1, Query, Merged, Keys::None, connection::time),
+    spec("info", -1, Query, Merged, Keys::None, connection::info),
+    spec("role", 1, Control, Merged, Keys::None, |_| Ok(Action::Connection(ConnectionAction::Role))),
+    spec("config|get", -3, Control, Merged, Keys::None, connection::config_get),
+    spec("config|help", 2, Report, Merged, Keys::None, introspection::help),
+    spec("memory|usage", -3, Read, Merged, Keys::Second, key::memory_usage),
+    spec("memory|help", 2, Report, Merged, Keys::None, introspection::help),
+    spec("command", -1, Report, Merged, Keys::None, introspection::info),
+    spec("command|count", 2, Report, Merged, Keys::None, introspection::count),
+    spec("command|info", -2, Report, Merged, Keys::None, introspection::info),
+    spec("command|docs", -2, Report, Merged, Keys::None, introspection::docs),
+    spec("command|list", -2, Report, Merged, Keys::None, introspection::list),
+    spec("command|getkeys", -3, Report, Merged, Keys::None, introspection::keys),
+    spec("command|help", 2, Report, Merged, Keys::None, introspection::help),
 ];
 
 static SENTINEL: &[Spec] = &[
-    control("sentinel|get-master-addr-by-name", 3, |r| {
+    spec("sentinel|get-master-addr-by-name", 3, Control, Merged, Keys::None, |r| {
         let is_lower_case = !r.bytes(1)?.iter().any(u8::is_ascii_uppercase);
         connection::sentinel(SentinelQuery::Address { name: r.bytes(2)?, is_lower_case })
     }),
-    control("sentinel|masters", 2, |_| connection::sentinel(SentinelQuery::Masters)),
-    control("sentinel|master", 3, |r| connection::sentinel(SentinelQuery::Master(r.bytes(2)?))),
-    control("sentinel|replicas", 3, |r| connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))),
-    control("sentinel|slaves", 3, |r| connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))),
-    control("sentinel|sentinels", 3, |r| connection::sentinel(SentinelQuery::Sentinels(r.bytes(2)?))),
-    control("sentinel|myid", 2, |_| connection::sentinel(SentinelQuery::OwnId)),
-    control("sentinel|help", 2, introspection::help),
+    spec("sentinel|masters", 2, Control, Merged, Keys::None, |_| {
+        connection::sentinel(SentinelQuery::Masters)
+    }),
+    spec("sentinel|master", 3, Control, Merged, Keys::None, |r| {
+        connection::sentinel(SentinelQuery::Master(r.bytes(2)?))
+    }),
+    spec("sentinel|replicas", 3, Control, Merged, Keys::None, |r| {
+        connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))
+    }),
+    spec("sentinel|slaves", 3, Control, Merged, Keys::None, |r| {
+        connection::sentinel(SentinelQuery::Replicas(r.bytes(2)?))
+    }),
+    spec("sentinel|sentinels", 3, Control, Merged, Keys::None, |r| {
+        connection::sentinel(SentinelQuery::Sentinels(r.bytes(2)?))
+    }),
+    spec("sentinel|myid", 2, Control, Merged, Keys::None, |_| connection::sentinel(SentinelQuery::OwnId)),
+    spec("sentinel|help", 2, Report, Merged, Keys::None, introspection::help),
 ];

@@ -1,5 +1,6 @@
 //! One entry of the command table.
 
+use super::role::{CommandRole, InScript, KeyAccess, RoleProperties};
 use crate::action::Action;
 use crate::frame::Frame;
 use crate::number;
@@ -14,12 +15,9 @@ pub struct Spec {
     pub(crate) name: &'static str,
     /// The number of arguments, including the name. A negative number is a minimum.
     pub(crate) arity: i8,
-    pub(super) access: KeyAccess,
+    pub(super) properties: RoleProperties,
     pub(crate) class: CommandClass,
     pub(super) keys: KeyPositions,
-    pub(super) is_blocking: bool,
-    is_allowed_before_login: bool,
-    is_allowed_in_script: bool,
     parser: Parser,
 }
 
@@ -30,13 +28,6 @@ pub(super) struct CommandFamily {
     /// The group's ACL category in `COMMAND INFO`.
     pub category: &'static str,
     pub specs: &'static [Spec],
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum KeyAccess {
-    None,
-    Read,
-    Write,
 }
 
 /// Whether a command needs a single executor per key, which an available keyspace cannot guarantee.
@@ -74,6 +65,7 @@ impl KeyPositions {
     pub const TWO: KeyPositions = KeyPositions::Range { last: 2, step: 1 };
     pub const ALL: KeyPositions = KeyPositions::Range { last: -1, step: 1 };
     pub const ALL_BUT_LAST: KeyPositions = KeyPositions::Range { last: -2, step: 1 };
+    pub const PAIRS: KeyPositions = KeyPositions::Range { last: -1, step: 2 };
 
     /// The keys of a request; `None` if their number is invalid.
     pub fn of(self, arguments: &[Bytes]) -> Option<Vec<Bytes>> {
@@ -101,90 +93,19 @@ impl KeyPositions {
     }
 }
 
-/// A command that reads the key at position 1.
-pub(super) const fn read(name: &'static str, arity: i8, parser: Parser) -> Spec {
-    Spec {
-        access: KeyAccess::Read,
-        keys: KeyPositions::ONE,
-        is_allowed_in_script: true,
-        ..control(name, arity, parser)
-    }
-}
-
-/// A command that may write the key at position 1.
-pub(super) const fn write(name: &'static str, arity: i8, parser: Parser) -> Spec {
-    Spec { access: KeyAccess::Write, ..read(name, arity, parser) }
-}
-
-/// A command that accesses no data itself, and that scripts cannot call.
-pub(super) const fn control(name: &'static str, arity: i8, parser: Parser) -> Spec {
-    Spec {
-        name,
-        arity,
-        access: KeyAccess::None,
-        class: CommandClass::Merged,
-        keys: KeyPositions::None,
-        is_blocking: false,
-        is_allowed_before_login: false,
-        is_allowed_in_script: false,
-        parser,
-    }
+/// One row of the command table.
+pub(super) const fn spec(
+    name: &'static str,
+    arity: i8,
+    role: CommandRole,
+    class: CommandClass,
+    keys: KeyPositions,
+    parser: Parser,
+) -> Spec {
+    Spec { name, arity, properties: role.properties(), class, keys, parser }
 }
 
 impl Spec {
-    pub(super) const fn keys(self, keys: KeyPositions) -> Spec {
-        Spec { keys, ..self }
-    }
-
-    pub(super) const fn conditional(self) -> Spec {
-        Spec { class: CommandClass::Conditional, ..self }
-    }
-
-    pub(super) const fn conditional_if(self, case: &'static str) -> Spec {
-        Spec { class: CommandClass::ConditionalIf(case), ..self }
-    }
-
-    pub(super) const fn transactional(self, keys: KeyPositions) -> Spec {
-        Spec { class: CommandClass::Transactional, keys, ..self }
-    }
-
-    pub(super) const fn blocking_move(self) -> Spec {
-        Spec { is_blocking: true, ..self.transactional(KeyPositions::TWO) }
-    }
-
-    /// A command on the stream at position 1.
-    pub(super) const fn on_stream(self) -> Spec {
-        self.transactional(KeyPositions::ONE)
-    }
-
-    /// A subcommand on the stream at position 2.
-    pub(super) const fn on_stream_second(self) -> Spec {
-        self.transactional(KeyPositions::Second)
-    }
-
-    /// A read that may block, with `STREAMS` at position `start` or later.
-    pub(super) const fn on_streams(self, start: u8) -> Spec {
-        Spec { is_blocking: true, ..self.transactional(KeyPositions::AfterStreams(start)) }
-    }
-
-    /// A blocking pop.
-    pub(super) const fn blocking(self, keys: KeyPositions) -> Spec {
-        Spec { is_blocking: true, keys, ..self.conditional() }
-    }
-
-    /// A command on all keys, which by default a script cannot call.
-    pub(super) const fn on_keyspace(self) -> Spec {
-        Spec { keys: KeyPositions::None, is_allowed_in_script: false, ..self }
-    }
-
-    pub(super) const fn before_login(self) -> Spec {
-        Spec { is_allowed_before_login: true, ..self }
-    }
-
-    pub(super) const fn in_script(self) -> Spec {
-        Spec { is_allowed_in_script: true, ..self }
-    }
-
     /// The command that this is a subcommand of.
     pub(super) fn container(&self) -> Option<&'static str> {
         self.name.split_once('|').map(|(container, _)| container)
@@ -202,38 +123,37 @@ impl Spec {
 
     /// Whether the command reads data, and changes none. Scripts do not count.
     pub fn is_read(&self) -> bool {
-        self.access == KeyAccess::Read
+        self.properties.access == KeyAccess::Read
     }
 
     /// Whether the command may change data. Scripts do not count.
     pub fn is_write(&self) -> bool {
-        self.access == KeyAccess::Write
+        self.properties.access == KeyAccess::Write
     }
 
     /// Whether a client may send the command before it has authenticated.
     pub fn is_allowed_before_login(&self) -> bool {
-        self.is_allowed_before_login
+        self.properties.is_allowed_before_login
     }
 
     /// Whether a RESP2 connection with subscriptions may send the command.
     pub fn is_allowed_while_subscribed(&self) -> bool {
-        self.name.ends_with("subscribe") || matches!(self.name, "ping" | "quit" | "reset")
+        self.properties.is_allowed_while_subscribed
     }
 
     /// Whether the command needs a write grant.
     pub fn needs_write_grant(&self) -> bool {
-        self.is_write() || self.name == "publish"
+        self.properties.needs_write_grant
     }
 
     /// Whether a script may call the command.
     pub fn is_allowed_in_script(&self) -> bool {
-        self.is_allowed_in_script
+        self.properties.in_script == InScript::Allowed
     }
 
     /// Whether only Redis lets a script call the command.
     pub fn is_missing_in_script(&self) -> bool {
-        let name = self.container().unwrap_or(self.name);
-        matches!(name, "wait" | "command" | "pubsub") || self.name.ends_with("|help")
+        self.properties.in_script == InScript::Missing
     }
 
     /// Parses the arguments that [`lookup`](super::lookup) accepted. In a transaction, an error is the

@@ -152,13 +152,22 @@ impl Session {
 }
 
 fn is_served_by_sentinel(action: &Action) -> bool {
-    use ConnectionAction::{Auth, Client, Hello, Info, Quit, Reset, Role, Sentinel, Subscription};
-    matches!(
-        action,
+    use ConnectionAction::*;
+    match action {
         Action::Reply(_)
-            | Action::Connection(Hello { .. } | Auth(_) | Client(_) | Quit | Reset)
-            | Action::Connection(Info(_) | Role | Sentinel(_) | Subscription(_))
-    )
+        | Action::Connection(Hello { .. } | Auth(_) | Client(_) | Quit | Reset)
+        | Action::Connection(Info(_) | Role | Sentinel(_) | Subscription(_)) => true,
+        Action::Connection(Select(_) | PubSub(_) | ConfigGet(_) | Wait { .. } | WaitForSync)
+        | Action::Key { .. }
+        | Action::Keys { .. }
+        | Action::Pop(_)
+        | Action::StreamRead(_)
+        | Action::Compound { .. }
+        | Action::Keyspace(_)
+        | Action::Transaction(_)
+        | Action::Script(_)
+        | Action::Publish(_) => false,
+    }
 }
 
 fn uses_data(port: PortKind, action: &Action) -> bool {
@@ -167,7 +176,15 @@ fn uses_data(port: PortKind, action: &Action) -> bool {
             !adds_only_events(port, action)
         }
         Action::Connection(_) | Action::Reply(_) => false,
-        _ => true,
+        Action::Key { .. }
+        | Action::Keys { .. }
+        | Action::Pop(_)
+        | Action::StreamRead(_)
+        | Action::Compound { .. }
+        | Action::Keyspace(_)
+        | Action::Transaction(_)
+        | Action::Script(_)
+        | Action::Publish(_) => true,
     }
 }
 

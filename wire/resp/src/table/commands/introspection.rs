@@ -6,7 +6,8 @@ use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::parse::{Parsed, Request, is};
 use crate::pattern::Pattern;
-use crate::table::spec::{CommandClass, CommandFamily, KeyAccess, KeyPositions, Spec};
+use crate::table::role::KeyAccess;
+use crate::table::spec::{CommandClass, CommandFamily, KeyPositions, Spec};
 use crate::table::{find, specs};
 use std::sync::LazyLock;
 
@@ -91,7 +92,8 @@ pub(super) fn keys(request: &Request) -> Parsed {
         return Err(error("Invalid number of arguments specified for command"));
     }
     // Only the keys of scripts are optional.
-    let keys = spec.keys.of(arguments).filter(|keys| !keys.is_empty() || spec.access == KeyAccess::None);
+    let keys =
+        spec.keys.of(arguments).filter(|keys| !keys.is_empty() || spec.properties.access == KeyAccess::None);
     let keys = keys.ok_or_else(|| error("Invalid arguments specified for command"))?;
     Ok(Action::Reply(Frame::Array(keys.into_iter().map(Frame::Bulk).collect())))
 }
@@ -118,10 +120,10 @@ impl Described {
     fn categories(&self) -> impl Iterator<Item = &'static str> {
         let has = |test: fn(&Spec) -> bool| self.spec.is_some_and(test);
         let categories = [
-            ("@read", has(|spec| spec.access == KeyAccess::Read)),
+            ("@read", has(Spec::is_read)),
             ("@write", has(Spec::is_write)),
             (self.group.category, true),
-            ("@blocking", has(|spec| spec.is_blocking)),
+            ("@blocking", has(|spec| spec.properties.is_blocking)),
         ];
         categories.into_iter().filter_map(|(name, applies)| applies.then_some(name))
     }
@@ -131,9 +133,9 @@ impl Described {
         let has = |test: fn(&Spec) -> bool| self.spec.is_some_and(test);
         let flags = [
             ("write", has(Spec::is_write)),
-            ("readonly", has(|spec| spec.access == KeyAccess::Read)),
+            ("readonly", has(Spec::is_read)),
             ("noscript", has(|spec| !spec.is_allowed_in_script())),
-            ("blocking", has(|spec| spec.is_blocking)),
+            ("blocking", has(|spec| spec.properties.is_blocking)),
             ("no_auth", has(Spec::is_allowed_before_login)),
             (
                 "movablekeys",
@@ -160,7 +162,9 @@ impl Described {
             Frame::Set(self.categories().map(Frame::status).collect()),
             tips,
             // Not a set, since its elements are maps, which some clients cannot hash.
-            Frame::Array(self.spec.map_or_else(Vec::new, |spec| key_specifications(spec.keys, spec.access))),
+            Frame::Array(
+                self.spec.map_or_else(Vec::new, |spec| key_specifications(spec.keys, spec.properties.access)),
+            ),
             Frame::Array(self.subcommands().map(Described::info).collect()),
         ])
     }
