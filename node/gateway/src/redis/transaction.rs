@@ -8,22 +8,26 @@
 //!
 //! | module | part |
 //! |---|---|
-//! | `block`, `per_key`, `pace` | `EXEC`, its division by key, and the keys that run at once |
+//! | `block` | the items of the queued commands, and the reply of `EXEC` |
+//! | `choice`, `executor` | the way in which a block commits, and the attempts that follow it |
+//! | `patience` | the waits of a block's transaction for contention and outages |
+//! | `per_key`, `pace` | the division of a block by key, and the keys that run at once |
 //! | `write_order` | the keys that a block without a transaction writes last |
-//! | `auto` | the default: a transaction, or else the reason to run per key |
 //! | `call`, `listing` | scripts, their cache, and the scans for their `KEYS` and `SCAN` |
 //! | `sketches` | `PFMERGE`, which can run without a transaction |
 //! | `plan`, `failure` | the items that take effect together, and their evaluation in a workspace |
-//! | `commit` | the choice between one `request`, a `combined` call and a `revision` |
+//! | `commit` | the commit of one plan, as a `request`, a `combined` call or a `revision` |
 
-mod auto;
 mod block;
 mod call;
+mod choice;
 mod combined;
 mod commit;
+mod executor;
 mod failure;
 mod listing;
 mod pace;
+mod patience;
 mod per_key;
 mod plan;
 mod request;
@@ -253,10 +257,10 @@ impl MultiBlock {
     }
 
     /// Whether the transaction must be atomic across keys. Fails if it must, but cannot.
-    fn is_across_keys(&self, session: &Session, watched: &Watched) -> Result<bool, StoreError> {
+    fn requires_transaction(&self, session: &Session, watched: &Watched) -> Result<bool, StoreError> {
         let keys = self.keys.len() + watched.keys().filter(|key| !self.keys.contains_key(*key)).count();
-        let is_requested = !watched.is_empty() || session.store().config().multi == Multi::Atomic;
-        let is_needed = self.spans_keys || (is_requested && keys > 1);
+        let multi = session.store().config().multi;
+        let is_needed = choice::requires_transaction(multi, self.spans_keys, !watched.is_empty(), keys);
         if is_needed {
             session.check_transaction()?;
             if self.stage > 0 {
@@ -303,12 +307,12 @@ impl MultiBlock {
             (WatchState::Keys(watched), _) => watched,
             (WatchState::Nothing, _) => Watched::new(),
         };
-        let is_across_keys = match self.is_across_keys(session, &watched) {
-            Ok(is_across_keys) => is_across_keys,
+        let requires_transaction = match self.requires_transaction(session, &watched) {
+            Ok(requires_transaction) => requires_transaction,
             Err(why) => return aborted(&why),
         };
         if session.store().may_have_abandoned_writes()
-            && let Err(error) = auto::outwait_abandoned(session, arrival).await
+            && let Err(error) = patience::outwait_abandoned(session, arrival).await
         {
             return error.frame();
         }
@@ -319,14 +323,14 @@ impl MultiBlock {
         let queued = QueuedBlock {
             actions: self.actions,
             watched,
-            is_across_keys,
+            requires_transaction,
             keys,
             written_bytes: self.written_bytes,
             fits_requests: !self.exceeds_request,
             arrival,
             allowance,
         };
-        block::run(session, queued).await
+        executor::run(session, queued).await
     }
 }
 

@@ -11,7 +11,7 @@
 use super::plan::Item;
 
 /// Whether the keys of a block wait for each other.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriteOrder {
     /// All keys run at once.
     Concurrent,

@@ -1,22 +1,19 @@
-//! `[redis] multi = "auto"`: commits a block as a transaction, unless it cannot be one.
+//! The transactions of blocks under `[redis] multi = "auto"`, which outwait contention.
 //!
-//! Invariant (I-170): only the block itself or its client's grant make it fall back to a commit per key.
-//! Contention and faults never do, since other clients then see half a block most often.
+//! Invariant: a transaction is repeated only after an attempt without effect, and while its client waits.
 
+use super::choice::Outline;
 use super::commit;
 use super::failure::Failure;
 use super::pace::Deadline;
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use crate::cause::Cause;
 use crate::config::{Multi, WAIT_MAX_DEFAULT};
-use crate::fallbacks::Fallback;
 use crate::redis::session::Session;
 use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
-use anser_model::ring::Permission;
 use anser_model::types::operation::Command;
-use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit, check_keys};
 use anser_resp::Frame;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,31 +30,13 @@ const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 /// The further time of such an attempt for each script, which is evaluated several times.
 const TIME_PER_SCRIPT: Duration = Duration::from_millis(10);
 
-/// What is known about a block before it runs.
-pub(super) struct Outline<'a> {
-    /// The distinct keys that it names.
-    pub keys: &'a [Key],
-    /// The data in its writes.
-    pub written_bytes: usize,
-    pub has_keyspace_command: bool,
-    /// Whether the items of each key are commands that fit one request.
-    pub fits_requests: bool,
-}
-
-/// The end of a block that has not failed.
-pub(super) enum BlockEnding {
-    /// It has run as a transaction.
-    Ended(Verdict),
-    /// It has had no effect, and must run per key.
-    FallsBack(Fallback),
-}
-
-/// Commits the plan of a whole block in a linearizable keyspace.
-pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<BlockEnding, Failure> {
+/// Commits the plan of a block that is a transaction by default.
+pub(super) async fn commit_by_default(
+    mut plan: Plan<'_>,
+    deadline: &Deadline<'_>,
+    outline: &Outline,
+) -> Result<Verdict, Failure> {
     let session = plan.session;
-    if let Some(fallback) = known_fallback(session, &outline)? {
-        return Ok(BlockEnding::FallsBack(fallback));
-    }
     let keyspace = session.keyspace()?;
     let mut scattered = plan.items.iter().filter_map(scattered_write);
     let is_bulk = scattered.any(|(key, _)| session.store().is_being_filled(&keyspace, key));
@@ -66,21 +45,7 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<B
         plan.lock_wait = BULK_TIMEOUT;
     }
     let started = Instant::now();
-    let deadline = Deadline::new(session, plan.start_by);
-    session.has_patient_block.set(true);
-    let result = outwait_contention(&mut plan, &deadline).await;
-    session.has_patient_block.set(false);
-    let verdict = match result {
-        Ok(verdict) => verdict,
-        Err(failure) => {
-            let Some(fallback) = fallback_after(&failure, &outline) else { return Err(failure) };
-            // The attempt may have used up the time in which the block had to start.
-            if deadline.is_awaited() {
-                session.waits.restart();
-            }
-            return Ok(BlockEnding::FallsBack(fallback));
-        }
-    };
+    let verdict = commit_patiently(&mut plan, deadline).await?;
     if let Verdict::Committed { answers, .. } = &verdict {
         for (key, bytes) in growth(plan.items, answers) {
             session.store().record_growth(&keyspace, key, bytes);
@@ -91,24 +56,29 @@ pub(super) async fn commit(mut plan: Plan<'_>, outline: Outline<'_>) -> Result<B
     if is_bulk || deadline.is_awaited() {
         session.waits.restart();
     } else {
-        let rounds = 2 + outline.keys.len().div_ceil(KEYS_PER_ROUND);
+        let rounds = 2 + outline.keys.div_ceil(KEYS_PER_ROUND);
         session.waits.record_rounds(started, rounds as u32, outline.written_bytes);
     }
-    Ok(BlockEnding::Ended(verdict))
+    Ok(verdict)
 }
 
 /// Commits the plan of a block that must be a transaction, such as one after `WATCH`. It never falls back.
 pub(super) async fn commit_required(mut plan: Plan<'_>) -> Result<Verdict, Failure> {
     let session = plan.session;
     let deadline = Deadline::new(session, plan.start_by);
-    session.has_patient_block.set(true);
     // Each attempt checks the watched keys again.
-    let result = outwait_contention(&mut plan, &deadline).await;
-    session.has_patient_block.set(false);
+    let result = commit_patiently(&mut plan, &deadline).await;
     // The commands behind the block must not fail because it has met contention.
     if result.is_ok() && deadline.is_awaited() {
         session.waits.restart();
     }
+    result
+}
+
+async fn commit_patiently(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {
+    plan.session.has_patient_block.set(true);
+    let result = outwait_contention(plan, deadline).await;
+    plan.session.has_patient_block.set(false);
     result
 }
 
@@ -169,39 +139,6 @@ pub(super) async fn outwait_abandoned(session: &Session, arrival: Instant) -> Re
 /// attempt. Not for the first attempt, which commits even if its client has left to send the block again.
 fn script_allowance(scripts: usize, time_left: Duration) -> Duration {
     time_left.min(TIME_PER_SCRIPT * u32::try_from(scripts).unwrap_or(u32::MAX))
-}
-
-/// The reason to run per key that is known before any request.
-fn known_fallback(session: &Session, outline: &Outline<'_>) -> Result<Option<Fallback>, StoreError> {
-    let store = session.store();
-    let key_bytes = outline.keys.iter().map(|key| key.as_bytes().len()).sum();
-    let has_too_many_keys = check_keys(outline.keys.len(), key_bytes).is_err();
-    let fallback = if store.permission(&session.caller()?, &session.keyspace()?.name)? == Permission::Read {
-        Some(Fallback::ReadGrant)
-    } else if outline.has_keyspace_command {
-        Some(Fallback::Commands)
-    } else if has_too_many_keys || outline.written_bytes > COMMAND_BYTES_MAX {
-        Some(Fallback::Size)
-    } else {
-        None
-    };
-    Ok(fallback)
-}
-
-/// The reason to restart per key after a transaction without effect. A limit of one key or one script is no
-/// such reason: the block would meet it again, after it had written its other keys.
-fn fallback_after(failure: &Failure, outline: &Outline<'_>) -> Option<Fallback> {
-    match failure {
-        Failure::TooLarge(TransactionLimit::ReplyBytes) => Some(Fallback::ReadLimit),
-        Failure::TooLarge(
-            TransactionLimit::Keys(_) | TransactionLimit::KeyBytes(_) | TransactionLimit::CommandBytes,
-        ) => Some(Fallback::Size),
-        // A transaction may write a key's whole value, where a plain request holds only its commands.
-        Failure::Store(error) if error.cause() == Cause::ValueTooLarge && outline.fits_requests => {
-            Some(Fallback::Size)
-        }
-        Failure::Store(_) | Failure::Refused(_) | Failure::Stopped(_) => None,
-    }
 }
 
 fn scattered_write(item: &Item) -> Option<(&Key, &Command)> {
