@@ -39,6 +39,10 @@ pub(super) struct Round {
     refused: Vec<NodeId>,
     /// The replicas that have refused any copy for lack of space.
     full_disks: Vec<NodeId>,
+    /// Those of them that have refused again, although they could use their reserve.
+    without_reserve: Vec<NodeId>,
+    /// Whether every quorum needs one of those.
+    is_out_of_reserve: bool,
     /// When the message goes to the replicas that refused it.
     retry_at: Option<Tick>,
     retries: u8,
@@ -60,6 +64,8 @@ impl Round {
             refused: Vec::new(),
             is_stopped_by_space: false,
             full_disks: Vec::new(),
+            without_reserve: Vec::new(),
+            is_out_of_reserve: false,
             retry_at: None,
             retries: 0,
             send_at,
@@ -123,10 +129,8 @@ impl Round {
     /// Schedules a retry for a replica that refused.
     pub fn on_refused(&mut self, node: NodeId, refusal: Refusal, target: &Target, cx: &Cx<'_>) {
         let now = cx.now.tick;
-        if refusal == Refusal::DiskFull && !self.full_disks.contains(&node) {
-            self.full_disks.push(node);
-            let may_vote = |node: &NodeId| !self.full_disks.contains(node) && !cx.view.is_dead(node);
-            self.is_stopped_by_space = !target.is_quorum(cx.view, may_vote);
+        if refusal == Refusal::DiskFull {
+            self.note_full_disk(node, target, cx.view);
         }
         if !self.refused.contains(&node) {
             self.refused.push(node);
@@ -136,6 +140,24 @@ impl Round {
                 Some(now.plus_us(retry_delay_us(self.retries) + transfer_us(self.message.payload_bytes())));
             self.retries = self.retries.saturating_add(1);
         }
+    }
+
+    fn note_full_disk(&mut self, node: NodeId, target: &Target, view: &View) {
+        let needs_one_of =
+            |full: &[NodeId]| !target.is_quorum(view, |node| !full.contains(node) && !view.is_dead(node));
+        if !self.full_disks.contains(&node) {
+            self.full_disks.push(node);
+            self.is_stopped_by_space = needs_one_of(&self.full_disks);
+        } else if !self.may_ask_for_reserve(view) && !self.without_reserve.contains(&node) {
+            self.without_reserve.push(node);
+            self.is_out_of_reserve = needs_one_of(&self.without_reserve);
+        }
+    }
+
+    fn may_ask_for_reserve(&self, view: &View) -> bool {
+        let ReplicaRequest::Register(request) = &self.message else { return false };
+        matches!(request.action, RegisterAction::Accept { .. })
+            && view.protocol.supports(Capability::SpaceReports)
     }
 
     /// Whether the voters form a quorum with the local replica.
@@ -148,10 +170,12 @@ impl Round {
         target.is_majority(|node| self.voters.contains(node))
     }
 
-    /// The reason to report for a request whose time ends during this round.
-    pub fn shortfall(&self, target: &Target) -> Failure {
+    /// The reason to report for a request whose time ends during this round. A nearly full disk stops no
+    /// removal, so that reports it only if the reserves have run out too.
+    pub fn shortfall(&self, target: &Target, adds_data: bool) -> Failure {
         let needed = target.plan.needed();
         let alive = count_u32(1 + self.voters.len()).min(needed.saturating_sub(1));
-        if self.full_disks.is_empty() { Failure::Unavailable { needed, alive } } else { Failure::DiskFull }
+        let lacks_space = if adds_data { !self.full_disks.is_empty() } else { self.is_out_of_reserve };
+        if lacks_space { Failure::DiskFull } else { Failure::Unavailable { needed, alive } }
     }
 }

@@ -133,8 +133,10 @@ impl Proposer {
 
     /// Returns the calls whose time has ended.
     pub(super) fn expire(&mut self, now: Tick) {
-        let shortfall = match &self.stage {
-            Stage::Preparing(round) | Stage::Accepting(round, _) => round.shortfall(&self.target),
+        let shortfall = |call: &RegisterCall| match &self.stage {
+            Stage::Preparing(round) | Stage::Accepting(round, _) => {
+                round.shortfall(&self.target, call.request.adds_data())
+            }
             Stage::Idle
             | Stage::Parked
             | Stage::Loading(_)
@@ -153,7 +155,7 @@ impl Proposer {
             }
             // A batch that was decided while the call waited shows that a quorum was available.
             let has_progressed = decided_at > call.requester.since;
-            Some(Setback::Final(if has_progressed { Failure::Overloaded } else { shortfall.clone() }))
+            Some(Setback::Final(if has_progressed { Failure::Overloaded } else { shortfall(call) }))
         });
     }
 }

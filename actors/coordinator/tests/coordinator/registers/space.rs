@@ -171,3 +171,14 @@ fn read_whose_round_meets_completely_full_disks_is_unavailable() {
     sent.retain(|message| message.to.role == Role::Session);
     assert_eq!(outcome(&sent), Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 }));
 }
+
+#[test]
+fn removal_behind_a_round_whose_voters_fall_silent_is_unavailable() {
+    let mut bank = with_low(&[2, 3]);
+    // Both voters refuse this proposal, and never answer the request for their reserve.
+    assert!(bank.run_command(INCREMENT).is_empty());
+    assert!(bank.run_command(DELETE).is_empty());
+    let mut sent = bank.rig.pass(ANSWER_US);
+    sent.retain(|message| message.to.role == Role::Session);
+    assert_eq!(outcome(&sent), Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 }));
+}
