@@ -4,7 +4,6 @@
 //! dropped. The key's next such request carries it, or else the thread's task sends it.
 
 use super::delivery::StoreDelivery;
-use super::request::SLOW_REPLY_TIMEOUTS;
 use super::{Keyspace, Store};
 use crate::auth::Caller;
 use anser_model::state::register::{ASKING_MS_MAX, Request};
@@ -21,6 +20,12 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+/// A kept reply gets this multiple of the usual timeout after an attempt has run out of time. The reply may
+/// be large, and a round may need longer than the size of the request suggests.
+const SLOW_REPLY_TIMEOUTS: u32 = 4;
+/// That time doubles with each further such attempt, up to the longest operation of a coordinator. A fixed
+/// time below that of a round would never deliver the reply.
+const SLOW_REPLY_TIME_MAX: Duration = Duration::from_secs(60);
 /// Most requests of the task in flight.
 const SENDING_MAX: usize = 256;
 /// A confirmation is discarded after this many failed requests, which take about an hour.
@@ -113,6 +118,11 @@ impl Drop for ConfirmingDriver<'_> {
             wake.notify_one();
         }
     }
+}
+
+/// The time for the next attempt at a kept reply, after one with the `last` time has run out of it.
+pub(super) fn slow_reply_time(last: Duration, usual: Duration) -> Duration {
+    (last * 2).min(SLOW_REPLY_TIME_MAX).max(usual * SLOW_REPLY_TIMEOUTS)
 }
 
 impl Store {

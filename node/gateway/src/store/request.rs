@@ -7,7 +7,7 @@
 //! linearizable write that is then in doubt gets that time again, within its
 //! [`Persistence`](super::Persistence).
 
-use super::confirmations::ConfirmingDriver;
+use super::confirmations::{ConfirmingDriver, slow_reply_time};
 use super::delivery::StoreDelivery;
 use super::large_reads::KeyReads;
 use super::{Store, StoreError};
@@ -22,9 +22,6 @@ use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
-/// A kept reply gets this multiple of the usual timeout after an attempt has run out of time. The reply may
-/// be large, and a round may need longer than the size of the request suggests.
-pub(super) const SLOW_REPLY_TIMEOUTS: u32 = 4;
 const FORGOTTEN: &str = "the key no longer remembers requests of its age";
 /// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
 const BYTES_PER_PERMIT: usize = 8 << 10;
@@ -44,10 +41,10 @@ impl Store {
         let timeout = delivery.timeout_or(self.config().request_timeout);
         let persistence_time = delivery.persistence_time();
         let (mut rid, mut issued) = identities.issue(|| node.wall_ms());
-        let route = RetryRoute::unmeasured(1);
-        let driver = &mut ConfirmingDriver::new(self, &delivery, timeout, route);
+        let driver = &mut ConfirmingDriver::new(self, &delivery, timeout, RetryRoute::unmeasured(1));
         let mut now = started;
         let mut has_timed_out = false;
+        let mut asking_time = timeout;
         let mut is_first_attempt = true;
         loop {
             let jitter = self.0.random.borrow_mut().f64();
@@ -92,15 +89,15 @@ impl Store {
                 RetryStep::Restamp { node_ms } => {
                     (_, issued) = identities.reissue(issued, Some(node_ms), || node.wall_ms())
                 }
-                RetryStep::Reroute(_) => driver.reroute(route, elapsed),
+                RetryStep::Reroute(_) => driver.reroute(RetryRoute::unmeasured(1), elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 RetryStep::GiveUp(error) => {
                     let is_awaited = delivery.is_awaited(driver) && !self.is_removed();
                     // It may wait for days, while the requests for healthy keys need the admission.
                     admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
+                    asking_time = if has_timed_out { slow_reply_time(asking_time, timeout) } else { timeout };
                     let time = match is_awaited {
-                        true if has_timed_out => timeout * SLOW_REPLY_TIMEOUTS,
-                        true => timeout,
+                        true => asking_time,
                         false => persistence_time.saturating_sub(elapsed).min(timeout),
                     };
                     if !driver.prolong(time, elapsed) {

@@ -70,6 +70,14 @@ fn reply_in_doubt_is_asked_for_through_an_outage_of_an_hour() {
 }
 
 #[test]
+fn reply_arrives_although_each_round_takes_many_timeouts() {
+    run(async |store, caller, fake, _| {
+        fake.delay.set(Duration::from_secs(40));
+        wait_for(store, caller, TAKE, Duration::from_secs(300)).await.unwrap();
+    });
+}
+
+#[test]
 fn requests_in_doubt_leave_the_admission_to_others() {
     run(async |store, caller, _, answer| {
         answer.set(|| None);
@@ -88,7 +96,8 @@ fn requests_in_doubt_leave_the_admission_to_others() {
 
 #[test]
 fn asking_ends_with_its_client_and_never_starts_for_other_writes() {
-    for (command, expected_s) in [(TAKE, 60..70), (WRITE, 0..10)] {
+    // The attempt that is in flight when the client leaves has up to a minute.
+    for (command, expected_s) in [(TAKE, 60..120), (WRITE, 0..10)] {
         run(async |store, caller, _, answer| {
             answer.set(|| None);
             let started = Instant::now();
