@@ -287,7 +287,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     fn detect_end_of_pipeline(&mut self) {
         if self.socket.is_drained() && self.socket.is_flushed() && !self.has_further_commands() {
             self.session.has_failed_watch.set(false);
-            self.pipeline.failed_reads.clear();
+            self.pipeline.failed_reads.clear_if_answered(&self.pipeline.replies);
             if self.pipeline.replies.is_empty() && self.encoding.is_none() {
                 self.answered_writes = self.session.writes();
             }

@@ -3,6 +3,7 @@
 //! The `LTRIM` behind a failed `LRANGE` must not run. A connection may get to that command only after the
 //! failure, since it takes a long pipeline in parts.
 
+use super::replies::{Replies, ReplyNumber};
 use anser_model::Key;
 use foldhash::HashSet;
 use std::hash::BuildHasher;
@@ -13,10 +14,13 @@ const KEYS_MAX: usize = 16_384;
 #[derive(Default)]
 pub(super) struct FailedReads {
     hashes: HashSet<u64>,
+    /// The position of the last failed read in the pipeline.
+    newest: u64,
 }
 
 impl FailedReads {
-    pub(super) fn add(&mut self, key: &Key) {
+    pub(super) fn add(&mut self, key: &Key, ticket: ReplyNumber) {
+        self.newest = self.newest.max(ticket.0);
         if self.hashes.len() < KEYS_MAX {
             self.hashes.insert(self.hash(key));
         }
@@ -26,9 +30,9 @@ impl FailedReads {
         !self.hashes.is_empty() && (self.hashes.len() >= KEYS_MAX || self.hashes.contains(&self.hash(key)))
     }
 
-    /// The pipeline has ended, so the client knows of the failures before it sends further commands.
-    pub(super) fn clear(&mut self) {
-        if !self.hashes.is_empty() {
+    /// The client has stopped sending. If the errors have left, it knows of them before its next command.
+    pub(super) fn clear_if_answered(&mut self, replies: &Replies) {
+        if !self.hashes.is_empty() && !replies.is_unanswered(self.newest) {
             self.hashes = HashSet::default();
         }
     }

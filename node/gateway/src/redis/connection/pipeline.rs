@@ -387,7 +387,7 @@ impl Pipeline {
         let last_write = origins.iter().rposition(|origin| origin.is_write);
         let mut replies = result.map(Vec::into_iter);
         let protocol = self.session.protocol();
-        let mut has_failed_read = false;
+        let mut failed_read = None;
         for (index, origin) in origins.into_iter().enumerate() {
             let Origin { ticket, is_write, bytes, .. } = origin;
             let is_part = matches!(origin.form, Form::Part(_));
@@ -411,15 +411,17 @@ impl Pipeline {
                 *collected_bytes += reply_bytes;
             }
             self.command_bytes -= bytes;
-            has_failed_read |= !is_write && work::is_failed_read(&result);
+            if !is_write && work::is_failed_read(&result) {
+                failed_read = Some(ticket);
+            }
             origin.answer(&mut self.replies, result, protocol);
             if is_part && is_write {
                 self.prolong(ticket);
             }
         }
-        if has_failed_read && self.session.is_linearizable() {
+        if let Some(ticket) = failed_read.filter(|_| self.session.is_linearizable()) {
             self.lanes.waiting_mut(&key).for_each(Work::note_failed_read);
-            self.failed_reads.add(&key);
+            self.failed_reads.add(&key, ticket);
         }
         // Only after the repeated commands are back, since a lane without work is removed.
         self.lanes.finish(key);

@@ -1,6 +1,8 @@
 //! Tests of pipelines whose replies hold the only copy of their jobs.
 
+use super::super::threads::{Fault, run_with_faults};
 use super::*;
+use anser_proto::consensus::register::ExecuteRequest;
 
 #[test]
 fn trim_does_not_run_after_a_refused_read() {
@@ -34,6 +36,23 @@ fn trim_far_behind_a_refused_read_runs_only_in_the_next_pipeline() {
         assert!(is_error(&worker.read().await, "ERR not run"));
         assert_eq!(other.run("LLEN large").await, Frame::Integer(2));
         assert_eq!(worker.run("DEL large").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn trim_does_not_run_while_the_error_of_its_read_waits_behind_another_reply() {
+    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "slow").then_some(Fault::LostReply);
+    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
+        let job = "x".repeat(9 << 20);
+        for _ in 0..2 {
+            worker.run(&format!("RPUSH large {job}")).await;
+        }
+        send(&mut worker, "GET slow\nLRANGE large 0 -1\n").await;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        send(&mut worker, "LTRIM large 2 -1\n").await;
+        assert!(worker.read().await.is_error() && worker.read().await.is_error());
+        assert!(is_error(&worker.read().await, "ERR not run"));
+        assert_eq!(other.run("LLEN large").await, Frame::Integer(2));
     });
 }
 
