@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::pace::{self, Deadline, READ_WEIGHT, WEIGHT_MAX};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::{self, Obstacle};
-use super::write_order::{WriteOrder, WritePhase};
+use super::write_order::{KeyItems, WriteOrder, WritePhase};
 use crate::cause::Cause;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::{Session, Watched, unexpected_reply};
@@ -37,9 +37,15 @@ struct Share {
     items: Vec<Item>,
     /// See [`pace::weight`].
     weight: usize,
+    /// See [`KeyItems::last_position`].
+    last_position: usize,
 }
 
 impl Share {
+    fn key_items(&self) -> KeyItems<'_> {
+        KeyItems { items: &self.items, last_position: self.last_position }
+    }
+
     fn reserved_bytes(&self) -> usize {
         self.items.len() * REFUSAL_BYTES
     }
@@ -64,6 +70,8 @@ pub(super) struct Shares<'a> {
     shares: Vec<Share>,
     /// Each key's position in `shares`.
     positions: HashMap<Option<Key>, usize>,
+    /// How often keys have been named so far.
+    named: usize,
 }
 
 /// The circumstances in which scripts are rehearsed.
@@ -95,7 +103,8 @@ type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
 impl<'a> Shares<'a> {
     /// Divides items, none of which may need several keys to be atomic.
     pub(super) async fn new(session: &'a Session, items: &'a [Item], watched: &'a Watched) -> Shares<'a> {
-        let mut all = Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default() };
+        let mut all =
+            Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default(), named: 0 };
         let mut slice = TimeSlice::start();
         for item in items {
             slice.yield_if_spent().await;
@@ -138,9 +147,11 @@ impl<'a> Shares<'a> {
     fn items_of(&mut self, key: Option<Key>) -> &mut Vec<Item> {
         let position = *self.positions.entry(key.clone()).or_insert(self.shares.len());
         if position == self.shares.len() {
-            self.shares.push(Share { key, items: Vec::new(), weight: 0 });
+            self.shares.push(Share { key, items: Vec::new(), weight: 0, last_position: 0 });
         }
         let Some(share) = self.shares.get_mut(position) else { unreachable!("every position has a share") };
+        self.named += 1;
+        share.last_position = self.named;
         &mut share.items
     }
 
@@ -219,7 +230,7 @@ impl<'a> Shares<'a> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut deadline = Deadline::new(self.session, start_by);
         let mut withheld = None;
-        let phases = order.phases(self.shares.iter().map(|share| share.items.as_slice()));
+        let phases = order.phases(self.shares.iter().map(Share::key_items));
         for phase in WritePhase::ALL {
             withheld = withheld.or_else(|| self.refused_write(&all).map(withheld_after));
             let pending = self.shares.iter().zip(&mut all);

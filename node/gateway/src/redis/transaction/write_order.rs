@@ -5,8 +5,8 @@
 //! a worker drops an ID whose job it does not find. Only the keys that it merely removes from come later
 //! still, so that a block that moves jobs never removes a job that it has failed to add.
 //!
-//! A block that begins with deletes of keys or fields keeps those first. It clears the old state of its jobs,
-//! and a later delete would erase what a worker has written meanwhile.
+//! A block that begins with deletes of keys or fields keeps those first that precede a push. It clears the
+//! old state of its jobs, and a later delete would erase what a worker has written meanwhile.
 
 use super::plan::Item;
 
@@ -37,27 +37,33 @@ impl WritePhase {
         [WritePhase::Data, WritePhase::Scripts, WritePhase::Queues, WritePhase::Removals];
 }
 
+/// The items of one key.
+#[derive(Clone, Copy)]
+pub(super) struct KeyItems<'a> {
+    pub items: &'a [Item],
+    /// The position in the block at which the key is last named.
+    pub last_position: usize,
+}
+
 impl WriteOrder {
-    /// The phase of each key, given its items, in the order in which the block first names the keys.
-    pub(super) fn phases<'a>(self, keys: impl Iterator<Item = &'a [Item]>) -> Vec<WritePhase> {
+    /// The phase of each key. The keys are in the order in which the block first names them.
+    pub(super) fn phases<'a>(self, keys: impl Iterator<Item = KeyItems<'a>> + Clone) -> Vec<WritePhase> {
         if self == WriteOrder::Concurrent {
             return keys.map(|_| WritePhase::Data).collect();
         }
-        // Decided by the first key that is either a queue that grows, or other data that is removed.
-        let mut deletes_first = None;
-        let phase_of = |items: &[Item]| {
-            let phase = items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data);
-            match (phase, only_removes(items)) {
-                (WritePhase::Data, true) if *deletes_first.get_or_insert(true) => WritePhase::Data,
-                (_, true) => WritePhase::Removals,
-                (WritePhase::Queues, false) => {
-                    deletes_first.get_or_insert(false);
-                    phase
-                }
-                (_, false) => phase,
-            }
+        let phase_of =
+            |key: &KeyItems<'_>| key.items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data);
+        let is_push = |key: &KeyItems<'_>| phase_of(key) == WritePhase::Queues && !only_removes(key.items);
+        let is_delete = |key: &KeyItems<'_>| phase_of(key) == WritePhase::Data && only_removes(key.items);
+        let first = keys.clone().find(|key| is_push(key) || is_delete(key));
+        let begins_with_delete = first.is_some_and(|key| is_delete(&key));
+        let last_push = keys.clone().filter(is_push).map(|key| key.last_position).max();
+        let place = |key: KeyItems<'_>| {
+            let precedes_push = last_push.is_some_and(|push| key.last_position < push);
+            let stays_first = begins_with_delete && precedes_push && is_delete(&key);
+            if only_removes(key.items) && !stays_first { WritePhase::Removals } else { phase_of(&key) }
         };
-        keys.map(phase_of).collect()
+        keys.map(place).collect()
     }
 }
 

@@ -42,8 +42,10 @@ fn large_block_that_begins_with_deletes_runs_them_before_its_queues() {
     Setup::real(true).run(async |client| {
         let mut block = large_block(request("DEL result2"));
         block.splice(..0, ["LTRIM started 1 -1", "DEL result1"].map(request));
+        block.extend(["RPUSH list b", "DEL source"].map(request));
         client.exec(block).await;
-        let expected = ["result1", "a", "b", "result2", "list", "set", "sorted", "stream", "started"];
+        let expected =
+            ["result1", "a", "b", "result2", "list", "set", "sorted", "stream", "started", "source"];
         assert_eq!(written_keys(client), expected);
     });
 }
