@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 /// Most keys that a replica reads for one page.
 pub const LISTED_KEYS_MAX: u32 = 1024;
 
-/// A client's request for one page of a range. [`RangeQuery`] produces these.
+/// A client's request for one page of a range. [`RangeQuery`](crate::drivers::range::RangeQuery) produces
+/// these.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeRequest {
     /// The keyspace.
