@@ -41,6 +41,10 @@ SURGE_CLIENTS = 32
 SURGE_AFTER_S = (3, 25)
 # The queues have a backlog, and the nodes have tables, before the disks fill.
 CALM_S = 10
+# A busy machine needs longer for that backlog.
+BACKLOG_S_MAX = 120
+# More jobs than a queue's consumers take while the disks fill and the nodes notice it.
+BACKLOG_MIN = 60
 # The time that the nodes may take to notice nearly full disks.
 DETECTION_S = 5
 SHORTAGE_S_MAX = 60
@@ -50,7 +54,14 @@ BUSY_CREW = Crew(["redis"] * 20, ["redis"] * 48 + ["sdk"] * 2, job_s=0.15)
 LEAVING_CREW = Crew(["redis"], ["redis"] * 3 + ["sdk"], job_s=0.15, has_leavers=True)
 # These two have a backlog, which outlasts a fault that stops the producer. That of the second keeps growing.
 SLOW_CREW = Crew(["redis"], ["redis"] * 2, job_s=1)
-OUTPACED_CREW = Crew(["redis"], ["redis"] * 2, job_s=0.5, padding_bytes=[100, 100, 2000], backlog_max=600)
+OUTPACED_CREW = Crew(
+    ["redis"],
+    ["redis"] * 2,
+    job_s=0.5,
+    padding_bytes=[100, 100, 2000],
+    backlog_max=600,
+    first_backlog=BACKLOG_MIN,
+)
 # Several of a kind, so that their proposers differ.
 CREWS = [BUSY_CREW, LEAVING_CREW] + [SLOW_CREW] * 2 + [OUTPACED_CREW] * 4
 
@@ -139,10 +150,22 @@ def await_shortage_results(scene: Scene, keys: Keys) -> Task:
         yield 1
 
 
+def backlog_problem(keys: Keys) -> str | None:
+    """Only a queue with a backlog can show that it delivers jobs while it refuses new ones."""
+    for key in keys.all:
+        done = [one for one in list(key.operations) if one.is_ok and key.workload == "jobs"]
+        pushed = sum(one.action == "add" for one in done)
+        popped = sum(len(one.result) for one in done if one.action == "pop")
+        if pushed - popped >= BACKLOG_MIN:
+            return None
+    return f"no queue has reached a backlog of {BACKLOG_MIN} jobs"
+
+
 def run_shortage(trial: Trial, strain: Strain, seed: int) -> None:
     scene = Scene("nearly_full_majority", trial.cluster, random.Random(f"shortage {seed}"))
     with trial.episode() as keys, heavy_load(trial, strain, keys, has_surge=False):
         trial.scheduler.sleep(CALM_S)
+        trial.scheduler.wait_for(partial(backlog_problem, keys), BACKLOG_S_MAX)
         fault = nearly_full_majority(scene, await_shortage_results(scene, keys))
         trial.scheduler.complete("the fault", [fault], HEALS_WITHIN_S)
         trial.heal()

@@ -79,6 +79,8 @@ class Crew(NamedTuple):
     padding_bytes: list[int] = PADDING_BYTES
     # Producers pause at this backlog, so that one reply can hold the whole queue.
     backlog_max: int = 100
+    # Consumers begin once the queue has had this backlog.
+    first_backlog: int = 0
 
 
 @dataclass
@@ -89,11 +91,13 @@ class Queue:
     home: Host | None
     # An estimate, since pushes and pops may be in doubt.
     backlog: int = 0
+    largest_backlog: int = 0
     lock: threading.Lock = field(default_factory=threading.Lock)
 
     def note_push(self, push: Operation) -> None:
         with self.lock:
             self.backlog += not push.is_refused
+            self.largest_backlog = max(self.largest_backlog, self.backlog)
 
     def note_pop(self, pop: Operation) -> None:
         with self.lock:
@@ -125,6 +129,8 @@ class Consumer(QueueClient):
         return self.queue.crew.job_s
 
     def step(self) -> None:
+        if self.queue.largest_backlog < self.queue.crew.first_backlog:
+            return
         key = self.queue.key
         form = self.chance.choice(["", "blocking", "blocking"]) if self.interface == "redis" else ""
         timeout_s = self.chance.choice(LEAVER_TIMEOUTS_S) if key.has_leavers else PATIENT_S
