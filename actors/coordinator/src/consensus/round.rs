@@ -106,9 +106,9 @@ impl Round {
 
     /// Lets replicas whose space is low accept the proposal (I-321).
     fn ask_for_reserve(&mut self, view: &View) {
-        if let ReplicaRequest::Register(request) = &mut self.message
+        if self.may_ask_for_reserve(view)
+            && let ReplicaRequest::Register(request) = &mut self.message
             && let RegisterAction::Accept { state } = &mut request.action
-            && view.protocol.supports(Capability::SpaceReports)
         {
             request.action = RegisterAction::AcceptFromReserve { state: core::mem::take(state) };
         }
@@ -170,8 +170,8 @@ impl Round {
         target.is_majority(|node| self.voters.contains(node))
     }
 
-    /// The reason to report for a request whose time ends during this round. A nearly full disk stops no
-    /// removal, so that reports it only if the reserves have run out too.
+    /// The reason to report for a request whose time ends during this round. A request that adds no data can
+    /// use the reserves of nearly full disks. It reports a full disk only if those have run out.
     pub fn shortfall(&self, target: &Target, adds_data: bool) -> Failure {
         let needed = target.plan.needed();
         let alive = count_u32(1 + self.voters.len()).min(needed.saturating_sub(1));
