@@ -5,8 +5,9 @@
 //! a worker drops an ID whose job it does not find. Only the keys that it merely removes from come later
 //! still, so that a block that moves jobs never removes a job that it has failed to add.
 //!
-//! A block that begins with deletes of keys or fields keeps those first that precede a push. It clears the
-//! old state of its jobs, and a later delete would erase what a worker has written meanwhile.
+//! A block that begins with deletes of keys or fields runs those that precede a push before the push. It
+//! clears the old state of its jobs, which a worker must not find. A block that moves jobs can have the same
+//! commands, so the deletes wait for as many additions as they can.
 
 use super::plan::Item;
 
@@ -24,6 +25,8 @@ pub(super) enum WriteOrder {
 pub(super) enum WritePhase {
     /// Strings, hashes, and the keys that are only read.
     Data,
+    /// Keys that the block deletes before it pushes.
+    LeadingDeletes,
     /// Keys with a script, which may write either a job or its ID.
     Scripts,
     /// Lists, sets, sorted sets and streams.
@@ -33,8 +36,13 @@ pub(super) enum WritePhase {
 }
 
 impl WritePhase {
-    pub(super) const ALL: [WritePhase; 4] =
-        [WritePhase::Data, WritePhase::Scripts, WritePhase::Queues, WritePhase::Removals];
+    pub(super) const ALL: [WritePhase; 5] = [
+        WritePhase::Data,
+        WritePhase::LeadingDeletes,
+        WritePhase::Scripts,
+        WritePhase::Queues,
+        WritePhase::Removals,
+    ];
 }
 
 /// The items of one key.
@@ -60,8 +68,13 @@ impl WriteOrder {
         let last_push = keys.clone().filter(is_push).map(|key| key.last_position).max();
         let place = |key: KeyItems<'_>| {
             let precedes_push = last_push.is_some_and(|push| key.last_position < push);
-            let stays_first = begins_with_delete && precedes_push && is_delete(&key);
-            if only_removes(key.items) && !stays_first { WritePhase::Removals } else { phase_of(&key) }
+            if begins_with_delete && precedes_push && is_delete(&key) {
+                WritePhase::LeadingDeletes
+            } else if only_removes(key.items) {
+                WritePhase::Removals
+            } else {
+                phase_of(&key)
+            }
         };
         keys.map(place).collect()
     }

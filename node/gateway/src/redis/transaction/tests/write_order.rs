@@ -45,7 +45,7 @@ fn large_block_that_begins_with_deletes_runs_them_before_its_queues() {
         block.extend(["RPUSH list b", "DEL source"].map(request));
         client.exec(block).await;
         let expected =
-            ["result1", "a", "b", "result2", "list", "set", "sorted", "stream", "started", "source"];
+            ["a", "b", "result1", "result2", "list", "set", "sorted", "stream", "started", "source"];
         assert_eq!(written_keys(client), expected);
     });
 }
@@ -98,4 +98,18 @@ fn large_block_that_moves_jobs_removes_none_after_a_refused_push() {
             assert_eq!(client.run("LLEN source").await, Frame::Integer(1), "{removal}");
         });
     }
+}
+
+#[test]
+fn large_block_that_begins_with_deletes_runs_none_after_a_refused_addition() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "c").then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("HSET source job payload").await;
+        let mut block = large_block(request("HSET c job payload"));
+        block.insert(0, request("HDEL source job"));
+        client.exec(block).await;
+        assert_eq!(client.run("HGET source job").await, Frame::bulk("payload"));
+    });
 }
