@@ -9,6 +9,7 @@ use crate::quorum::failure::count_u32;
 use crate::quorum::operation::Cx;
 use crate::quorum::timers::take_due;
 use crate::quorum::view::{RequestHeader, View};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_model::state::register::{Ballot, Register};
 use anser_model::{GcGeneration, NodeId, backoff};
@@ -39,7 +40,11 @@ pub(super) struct Round {
     refused: Vec<NodeId>,
     /// The replicas that have refused any copy for lack of space.
     full_disks: Vec<NodeId>,
-    /// Those of them that have refused again, although they could use their reserve.
+    /// How often each of them has.
+    space_refusals: BTreeMap<NodeId, u8>,
+    /// How often the message was sent before it let replicas use their reserve.
+    plain_sends: u8,
+    /// Those that have refused again, although they could use their reserve.
     without_reserve: Vec<NodeId>,
     /// Whether every quorum needs one of those.
     is_out_of_reserve: bool,
@@ -64,6 +69,8 @@ impl Round {
             refused: Vec::new(),
             is_stopped_by_space: false,
             full_disks: Vec::new(),
+            space_refusals: BTreeMap::new(),
+            plain_sends: 0,
             without_reserve: Vec::new(),
             is_out_of_reserve: false,
             retry_at: None,
@@ -89,6 +96,7 @@ impl Round {
         if target.lacks_room(cx.view) || (is_overdue && !self.full_disks.is_empty()) {
             self.ask_for_reserve(cx.view);
         }
+        self.plain_sends = self.plain_sends.saturating_add(self.may_ask_for_reserve(cx.view).into());
         if is_to_all {
             let wait_us = backoff(RESEND_US_MIN, RESEND_US_MAX, self.sends.into());
             self.sends = self.sends.saturating_add(1);
@@ -145,10 +153,14 @@ impl Round {
     fn note_full_disk(&mut self, node: NodeId, target: &Target, view: &View) {
         let needs_one_of =
             |full: &[NodeId]| !target.is_quorum(view, |node| !full.contains(node) && !view.is_dead(node));
+        let refusals = self.space_refusals.entry(node).or_default();
+        *refusals = refusals.saturating_add(1);
+        // A refusal does not name its copy, and those of the earlier copies may arrive late.
+        let could_use_reserve = *refusals > self.plain_sends;
         if !self.full_disks.contains(&node) {
             self.full_disks.push(node);
             self.is_stopped_by_space = needs_one_of(&self.full_disks);
-        } else if !self.may_ask_for_reserve(view) && !self.without_reserve.contains(&node) {
+        } else if could_use_reserve && !self.without_reserve.contains(&node) {
             self.without_reserve.push(node);
             self.is_out_of_reserve = needs_one_of(&self.without_reserve);
         }

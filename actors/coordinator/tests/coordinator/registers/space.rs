@@ -182,3 +182,23 @@ fn removal_behind_a_round_whose_voters_fall_silent_is_unavailable() {
     sent.retain(|message| message.to.role == Role::Session);
     assert_eq!(outcome(&sent), Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 }));
 }
+
+#[test]
+fn late_refusals_of_earlier_copies_do_not_show_that_a_reserve_has_run_out() {
+    let mut bank = with_low(&[2, 3]);
+    let mut copies = bank.start(INCREMENT);
+    // The slow voters answer only after the proposal has been sent twice.
+    copies = bank.run(copies, |(node, _)| node != 1);
+    copies.extend(bank.rig.pass(250_000));
+    copies.extend(bank.start(DELETE));
+    let (first, second) = copies.split_at(2);
+    assert!(bank.finish(first.to_vec()).is_empty());
+    assert_eq!(labels(&bank.rig.pass(100_000)), [(2, RESERVE), (3, RESERVE)]);
+    assert!(bank.finish(second.to_vec()).is_empty());
+    let mut sent = bank.rig.pass(ANSWER_US);
+    sent.retain(|message| message.to.role == Role::Session);
+    assert_eq!(
+        outcome(&sent[sent.len() - 1..]),
+        Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 })
+    );
+}
