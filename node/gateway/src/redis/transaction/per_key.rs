@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::pace::{self, Deadline, READ_WEIGHT, WEIGHT_MAX};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::{self, Obstacle};
-use super::write_order::{KeyItems, WriteOrder, WritePhase};
+use super::write_order::{KeyItems, WriteOrder, WritePhase, WritePositions};
 use crate::cause::Cause;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::{Session, Watched, unexpected_reply};
@@ -37,13 +37,12 @@ struct Share {
     items: Vec<Item>,
     /// See [`pace::weight`].
     weight: usize,
-    /// See [`KeyItems::last_position`].
-    last_position: usize,
+    positions: WritePositions,
 }
 
 impl Share {
     fn key_items(&self) -> KeyItems<'_> {
-        KeyItems { items: &self.items, last_position: self.last_position }
+        KeyItems { items: &self.items, positions: self.positions }
     }
 
     fn reserved_bytes(&self) -> usize {
@@ -70,8 +69,8 @@ pub(super) struct Shares<'a> {
     shares: Vec<Share>,
     /// Each key's position in `shares`.
     positions: HashMap<Option<Key>, usize>,
-    /// How often keys have been named so far.
-    named: usize,
+    /// The number of items in all shares.
+    added: usize,
 }
 
 /// The circumstances in which scripts are rehearsed.
@@ -104,7 +103,7 @@ impl<'a> Shares<'a> {
     /// Divides items, none of which may need several keys to be atomic.
     pub(super) async fn new(session: &'a Session, items: &'a [Item], watched: &'a Watched) -> Shares<'a> {
         let mut all =
-            Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default(), named: 0 };
+            Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default(), added: 0 };
         let mut slice = TimeSlice::start();
         for item in items {
             slice.yield_if_spent().await;
@@ -118,7 +117,7 @@ impl<'a> Shares<'a> {
                 }
                 // It may need several commands, and so is evaluated on a copy. It has only one stream.
                 Item::Step(step @ KeyStep::StreamRead(read)) if read.reads_pending() => {
-                    all.items_of(only_stream(read)).push(Item::Step(step.clone()))
+                    all.add(only_stream(read), Item::Step(step.clone()))
                 }
                 Item::Step(KeyStep::StreamRead(read)) => {
                     read.parts.iter().for_each(|(key, command)| all.add_command(key, command))
@@ -127,12 +126,12 @@ impl<'a> Shares<'a> {
                     pop.keys.iter().for_each(|key| all.add_command(key, &pop.command))
                 }
                 Item::Step(KeyStep::Compound(_)) => unreachable!("such a block is atomic across keys"),
-                Item::Script(call) => all.items_of(call.key()).push(Item::Script(call.clone())),
+                Item::Script(call) => all.add(call.key(), Item::Script(call.clone())),
             }
         }
         // A watched key needs a plan even without commands, since that plan checks its revision.
         for key in watched.keys() {
-            all.items_of(Some(key.clone()));
+            all.share_of(Some(key.clone()));
         }
         for share in &mut all.shares {
             share.weight = pace::weight(session, &share.items);
@@ -141,18 +140,29 @@ impl<'a> Shares<'a> {
     }
 
     fn add_command(&mut self, key: &Key, command: &Command) {
-        self.items_of(Some(key.clone())).push(Item::Command(key.clone(), command.clone()));
+        self.add(Some(key.clone()), Item::Command(key.clone(), command.clone()));
     }
 
-    fn items_of(&mut self, key: Option<Key>) -> &mut Vec<Item> {
+    fn add(&mut self, key: Option<Key>, item: Item) {
+        self.added += 1;
+        let position = self.added;
+        let share = self.share_of(key);
+        share.positions.add(&item, position);
+        share.items.push(item);
+    }
+
+    fn share_of(&mut self, key: Option<Key>) -> &mut Share {
         let position = *self.positions.entry(key.clone()).or_insert(self.shares.len());
         if position == self.shares.len() {
-            self.shares.push(Share { key, items: Vec::new(), weight: 0, last_position: 0 });
+            self.shares.push(Share {
+                key,
+                items: Vec::new(),
+                weight: 0,
+                positions: WritePositions::default(),
+            });
         }
         let Some(share) = self.shares.get_mut(position) else { unreachable!("every position has a share") };
-        self.named += 1;
-        share.last_position = self.named;
-        &mut share.items
+        share
     }
 
     /// Whether a key of a set operation is also written. A refusal of the operation would then lose the

@@ -10,6 +10,7 @@
 //! commands, so the deletes wait for as many additions as they can.
 
 use super::plan::Item;
+use anser_model::types::operation::{Command, KeyCommand};
 
 /// Whether the keys of a block wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +50,27 @@ impl WritePhase {
 #[derive(Clone, Copy)]
 pub(super) struct KeyItems<'a> {
     pub items: &'a [Item],
-    /// The position in the block at which the key is last named.
-    pub last_position: usize,
+    pub positions: WritePositions,
+}
+
+/// Where a block last writes a key. Positions start at 1, so 0 means never.
+#[derive(Clone, Copy, Default)]
+pub(super) struct WritePositions {
+    last_write: usize,
+    /// The last write that may add data.
+    last_addition: usize,
+}
+
+impl WritePositions {
+    /// Records the key's next item.
+    pub(super) fn add(&mut self, item: &Item, position: usize) {
+        if item.may_write() {
+            self.last_write = position;
+            if !is_removal(item) {
+                self.last_addition = position;
+            }
+        }
+    }
 }
 
 impl WriteOrder {
@@ -61,16 +81,18 @@ impl WriteOrder {
         }
         let phase_of =
             |key: &KeyItems<'_>| key.items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data);
-        let is_push = |key: &KeyItems<'_>| phase_of(key) == WritePhase::Queues && !only_removes(key.items);
-        let is_delete = |key: &KeyItems<'_>| phase_of(key) == WritePhase::Data && only_removes(key.items);
-        let first = keys.clone().find(|key| is_push(key) || is_delete(key));
-        let begins_with_delete = first.is_some_and(|key| is_delete(&key));
-        let last_push = keys.clone().filter(is_push).map(|key| key.last_position).max();
+        let is_push = |key: &KeyItems<'_>| phase_of(key) >= WritePhase::Scripts && !key.only_removes();
+        let is_delete = |key: &KeyItems<'_>| phase_of(key) == WritePhase::Data && key.only_removes();
+        // A change of the expiry time does not show that the block clears old state.
+        let is_clearing = |key: &KeyItems<'_>| is_delete(key) && !key.items.iter().all(keeps_data);
+        let first = keys.clone().find(|key| is_push(key) || is_clearing(key));
+        let begins_with_delete = first.is_some_and(|key| is_clearing(&key));
+        let last_push = keys.clone().filter(is_push).map(|key| key.positions.last_addition).max();
         let place = |key: KeyItems<'_>| {
-            let precedes_push = last_push.is_some_and(|push| key.last_position < push);
+            let precedes_push = last_push.is_some_and(|push| key.positions.last_write < push);
             if begins_with_delete && precedes_push && is_delete(&key) {
                 WritePhase::LeadingDeletes
-            } else if only_removes(key.items) {
+            } else if key.only_removes() {
                 WritePhase::Removals
             } else {
                 phase_of(&key)
@@ -80,10 +102,20 @@ impl WriteOrder {
     }
 }
 
-fn only_removes(items: &[Item]) -> bool {
-    let mut writes = items.iter().filter(|item| item.may_write()).peekable();
-    writes.peek().is_some()
-        && writes.all(|item| matches!(item, Item::Command(_, command) if !command.stores_data()))
+impl KeyItems<'_> {
+    fn only_removes(&self) -> bool {
+        self.positions.last_write > 0 && self.positions.last_addition == 0
+    }
+}
+
+fn is_removal(item: &Item) -> bool {
+    matches!(item, Item::Command(_, command) if !command.stores_data())
+}
+
+/// Whether an item at most reads a key, or changes its expiry time.
+fn keeps_data(item: &Item) -> bool {
+    !item.may_write()
+        || matches!(item, Item::Command(_, Command::Key(KeyCommand::Expire { .. } | KeyCommand::Persist)))
 }
 
 fn earliest_phase(item: &Item) -> WritePhase {

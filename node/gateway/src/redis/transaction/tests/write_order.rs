@@ -113,3 +113,28 @@ fn large_block_that_begins_with_deletes_runs_none_after_a_refused_addition() {
         assert_eq!(client.run("HGET source job").await, Frame::bulk("payload"));
     });
 }
+
+#[test]
+fn delete_after_the_last_push_stays_behind_it_whatever_follows() {
+    for (first, last) in
+        [("DEL old", "LLEN list"), ("DEL old", "LTRIM list 0 9"), ("EXPIRE old 9", "RPUSH list b")]
+    {
+        Setup::real(true).run(async |client| {
+            let mut block = large_block(request("DEL source"));
+            block.insert(0, request(first));
+            block.push(request(last));
+            client.exec(block).await;
+            assert_eq!(written_keys(client).last().unwrap(), "source", "{first}, {last}");
+        });
+    }
+}
+
+#[test]
+fn leading_delete_precedes_a_script_that_may_push() {
+    Setup::real(true).run(async |client| {
+        let mut block = large_block(eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
+        block.splice(..QUEUEING.len(), [request("DEL result")]);
+        client.exec(block).await;
+        assert_eq!(written_keys(client), ["a", "b", "result", "scripted"]);
+    });
+}
