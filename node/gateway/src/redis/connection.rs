@@ -10,6 +10,7 @@ mod failed_reads;
 mod group;
 mod lanes;
 mod messages;
+mod open_reads;
 mod output;
 mod pipeline;
 mod replies;

@@ -7,6 +7,7 @@
 use super::failed_reads::FailedReads;
 use super::group::{self, RequestSizes};
 use super::lanes::Lanes;
+use super::open_reads::{OpenRead, OpenReads};
 use super::replies::{Replies, ReplyNumber};
 use super::tasks::Tasks;
 use super::window::{PipelineWindow, RUNNING_MAX};
@@ -76,6 +77,7 @@ pub(super) struct Pipeline {
     session: Rc<Session>,
     pub(super) replies: Replies,
     pub(super) failed_reads: FailedReads,
+    open_reads: OpenReads,
     lanes: Lanes<Work>,
     window: PipelineWindow,
     tasks: Tasks<Finished>,
@@ -97,6 +99,7 @@ impl Pipeline {
             session,
             replies: Replies::default(),
             failed_reads: FailedReads::default(),
+            open_reads: OpenReads::default(),
             lanes: Lanes::new(Work::position),
             window: PipelineWindow::new(),
             tasks: Tasks::new(),
@@ -167,6 +170,10 @@ impl Pipeline {
             return self.reply(error.frame());
         }
         let ticket = self.replies.reserve_parts(parts.len(), combine);
+        if parts.len() > 1 && parts.iter().all(|(_, part)| part.is_read()) && self.session.is_linearizable() {
+            self.open_reads
+                .add(OpenRead { ticket, keys: parts.iter().map(|(key, _)| key.clone()).collect() });
+        }
         let is_long = parts.len() > RUNNING_MAX;
         for (index, (key, command)) in parts.into_iter().enumerate() {
             let retries = if is_long && !command.is_read() { PART_RETRIES_MAX } else { 0 };
@@ -262,6 +269,9 @@ impl Pipeline {
 
     fn start_request(&mut self) {
         let Some((key, queue)) = self.lanes.start() else { return };
+        if queue.front().is_some_and(|work| self.open_reads.holds_back(&key, work)) {
+            return self.open_reads.park(key);
+        }
         let session = self.session.clone();
         // A script reads and writes in separate requests, and keeps its lane until it has ended.
         if let Some(Work::Script(call, ticket, arrival)) =
@@ -280,7 +290,8 @@ impl Pipeline {
         let capacity = queue.len().min(self.window.available()).min(COMMANDS_MAX);
         let mut commands = Vec::with_capacity(capacity);
         let mut origins = Vec::<Origin>::with_capacity(capacity);
-        while let Some(Work::Command(command, origin)) = queue.pop_front_if(|work| match work {
+        while let Some(Work::Command(command, origin)) = queue.pop_front_if(|work| match &*work {
+            _ if self.open_reads.holds_back(&key, work) => false,
             Work::Command(command, origin) => {
                 origins.last().is_none_or(|last| work::may_share_request(&session, last, origin))
                     && !(group.is_discard_after_listing(command) && session.is_linearizable())
@@ -351,7 +362,22 @@ impl Pipeline {
             self.command_bytes -= bytes;
             self.replies.fill(ticket, frame, self.session.protocol());
         }
+        self.end_open_reads();
         has_finished.then_some(collected_bytes)
+    }
+
+    fn end_open_reads(&mut self) {
+        let ended = self.open_reads.take_ended(&self.replies);
+        for OpenRead { ticket, keys } in ended.failed {
+            keys.iter().for_each(|key| self.note_failed_read(key, ticket));
+        }
+        ended.released.into_iter().for_each(|key| self.lanes.finish(key));
+    }
+
+    /// Withholds the later commands that would remove the data of a key.
+    fn note_failed_read(&mut self, key: &Key, ticket: ReplyNumber) {
+        self.lanes.waiting_mut(key).for_each(Work::note_failed_read);
+        self.failed_reads.add(key, ticket);
     }
 
     /// `collected_bytes` is the size of the replies that the connection has not reported yet.
@@ -420,8 +446,7 @@ impl Pipeline {
             }
         }
         if let Some(ticket) = failed_read.filter(|_| self.session.is_linearizable()) {
-            self.lanes.waiting_mut(&key).for_each(Work::note_failed_read);
-            self.failed_reads.add(&key, ticket);
+            self.note_failed_read(&key, ticket);
         }
         // Only after the repeated commands are back, since a lane without work is removed.
         self.lanes.finish(key);

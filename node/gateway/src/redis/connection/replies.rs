@@ -111,6 +111,13 @@ impl Replies {
         self.slots.get_mut(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)
     }
 
+    /// The reply of a command that has finished, until it leaves.
+    pub(super) fn frame(&self, ticket: ReplyNumber) -> Option<&Frame> {
+        let slot = self.slots.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?;
+        let State::Ready(frame, _) = &slot.state else { return None };
+        Some(frame)
+    }
+
     /// Marks the newest command as the last that has arrived for now.
     pub(super) fn end_batch(&mut self) {
         self.slots.back_mut().into_iter().for_each(|slot| slot.ends_batch = true);

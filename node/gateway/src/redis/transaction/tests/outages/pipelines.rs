@@ -57,6 +57,34 @@ fn trim_does_not_run_while_the_error_of_its_read_waits_behind_another_reply() {
 }
 
 #[test]
+fn delete_runs_for_no_key_of_a_failed_read_of_several_keys() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "slow" && execute.request.is_read()).then_some(Fault::LostReply)
+    };
+    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
+        worker.run("MSET job payload unrelated payload").await;
+        send(&mut worker, "MGET job slow\nDEL job\nDEL unrelated\n").await;
+        assert!(worker.read().await.is_error());
+        assert!(is_error(&worker.read().await, "ERR not run"));
+        assert_eq!(worker.read().await, Frame::Integer(1));
+        assert_eq!(other.run("GET job").await, Frame::bulk("payload"));
+    });
+}
+
+#[test]
+fn deletes_follow_the_overlapping_reads_of_several_keys() {
+    run(async |worker, _, _| {
+        worker.run("MSET a 1 b 2").await;
+        send(worker, "MGET a b a\nDEL b\nMGET b a\nDEL a b\n").await;
+        let [one, two] = ["1", "2"].map(Frame::bulk);
+        assert_eq!(worker.read().await, Frame::Array(vec![one.clone(), two, one.clone()]));
+        assert_eq!(worker.read().await, Frame::Integer(1));
+        assert_eq!(worker.read().await, Frame::Array(vec![Frame::Null, one]));
+        assert_eq!(worker.read().await, Frame::Integer(1));
+    });
+}
+
+#[test]
 fn trim_runs_after_an_error_that_redis_has_too() {
     run(async |worker, _, _| {
         send(worker, "SMEMBERS jobs\nDEL jobs\n").await;
