@@ -53,43 +53,53 @@ pub(super) struct KeyItems<'a> {
     pub positions: WritePositions,
 }
 
-/// Where a block last writes a key. Positions start at 1, so 0 means never.
+/// Where a block writes a key.
 #[derive(Clone, Copy, Default)]
 pub(super) struct WritePositions {
-    last_write: usize,
-    /// The last write that may add data.
-    last_addition: usize,
+    /// The first removal of data. A change of the expiry time is none.
+    first_removal: Option<usize>,
+    /// The first write that may add data.
+    first_addition: Option<usize>,
+    last_addition: Option<usize>,
+    last_write: Option<usize>,
 }
 
 impl WritePositions {
     /// Records the key's next item.
     pub(super) fn add(&mut self, item: &Item, position: usize) {
-        if item.may_write() {
-            self.last_write = position;
-            if !is_removal(item) {
-                self.last_addition = position;
+        if !item.may_write() {
+            return;
+        }
+        self.last_write = Some(position);
+        match item {
+            Item::Command(_, Command::Key(KeyCommand::Expire { .. } | KeyCommand::Persist)) => {}
+            Item::Command(_, command) if !command.stores_data() => {
+                self.first_removal.get_or_insert(position);
+            }
+            _ => {
+                self.first_addition.get_or_insert(position);
+                self.last_addition = Some(position);
             }
         }
     }
 }
 
 impl WriteOrder {
-    /// The phase of each key. The keys are in the order in which the block first names them.
+    /// The phase of each key.
     pub(super) fn phases<'a>(self, keys: impl Iterator<Item = KeyItems<'a>> + Clone) -> Vec<WritePhase> {
         if self == WriteOrder::Concurrent {
             return keys.map(|_| WritePhase::Data).collect();
         }
         let phase_of =
             |key: &KeyItems<'_>| key.items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data);
-        let is_push = |key: &KeyItems<'_>| phase_of(key) >= WritePhase::Scripts && !key.only_removes();
         let is_delete = |key: &KeyItems<'_>| phase_of(key) == WritePhase::Data && key.only_removes();
-        // A change of the expiry time does not show that the block clears old state.
-        let is_clearing = |key: &KeyItems<'_>| is_delete(key) && !key.items.iter().all(keeps_data);
-        let first = keys.clone().find(|key| is_push(key) || is_clearing(key));
-        let begins_with_delete = first.is_some_and(|key| is_clearing(&key));
-        let last_push = keys.clone().filter(is_push).map(|key| key.positions.last_addition).max();
+        let pushes = keys.clone().filter(|key| phase_of(key) >= WritePhase::Scripts);
+        let first_push = pushes.clone().filter_map(|key| key.positions.first_addition).min();
+        let last_push = pushes.filter_map(|key| key.positions.last_addition).max();
+        let first_delete = keys.clone().filter(is_delete).filter_map(|key| key.positions.first_removal).min();
+        let begins_with_delete = first_delete.is_some() && first_delete < first_push;
         let place = |key: KeyItems<'_>| {
-            let precedes_push = last_push.is_some_and(|push| key.positions.last_write < push);
+            let precedes_push = key.positions.last_write < last_push;
             if begins_with_delete && precedes_push && is_delete(&key) {
                 WritePhase::LeadingDeletes
             } else if key.only_removes() {
@@ -104,18 +114,8 @@ impl WriteOrder {
 
 impl KeyItems<'_> {
     fn only_removes(&self) -> bool {
-        self.positions.last_write > 0 && self.positions.last_addition == 0
+        self.positions.last_write.is_some() && self.positions.last_addition.is_none()
     }
-}
-
-fn is_removal(item: &Item) -> bool {
-    matches!(item, Item::Command(_, command) if !command.stores_data())
-}
-
-/// Whether an item at most reads a key, or changes its expiry time.
-fn keeps_data(item: &Item) -> bool {
-    !item.may_write()
-        || matches!(item, Item::Command(_, Command::Key(KeyCommand::Expire { .. } | KeyCommand::Persist)))
 }
 
 fn earliest_phase(item: &Item) -> WritePhase {

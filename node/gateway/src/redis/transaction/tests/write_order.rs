@@ -138,3 +138,19 @@ fn leading_delete_precedes_a_script_that_may_push() {
         assert_eq!(written_keys(client), ["a", "b", "result", "scripted"]);
     });
 }
+
+#[test]
+fn reads_do_not_decide_whether_a_block_begins_with_a_delete() {
+    let moving = ["HGETALL job", "RPUSH list b", "DEL job"];
+    let clearing = ["LLEN list", "DEL job", "RPUSH list b"];
+    for (start, deletes_first) in [(moving, false), (clearing, true)] {
+        Setup::real(true).run(async |client| {
+            let mut block = large_block(request("HSET c state queued"));
+            block.splice(..0, start.map(request));
+            client.exec(block).await;
+            let written = written_keys(client);
+            let position = |key: &str| written.iter().position(|written| written == key).unwrap();
+            assert_eq!(position("job") < position("list"), deletes_first, "{written:?}");
+        });
+    }
+}
