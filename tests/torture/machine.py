@@ -24,6 +24,8 @@ SEEDS = f"{SEEDS_NAME}:{QUIC_PORT}"
 RESTART_PAUSE_S = 2
 STOPS_WITHIN_S = 90
 LATE_SHUTDOWN = "shutdown did not finish within"
+STARTED = ": node started "
+STOPPING = "boot: stopping"
 LOG_LINES_SHOWN = 8
 # A node may have stopped serving this long before the platform notices its removal or its restart in place.
 NOTICED_WITHIN_S = 15
@@ -117,6 +119,12 @@ class Machine:
                 if self.has_served:
                     self.note_downtime("restart in place", now() - NOTICED_WITHIN_S, now())
 
+    def notice_interrupted_restart(self) -> None:
+        """A kill may come while the node stops for a restart in place, which then never happens."""
+        since_start = self.log.read_text(errors="replace").rpartition(STARTED)[2]
+        if self.has_served and self.stop_by is None and STOPPING in since_start:
+            self.note_downtime("restart in place", now() - NOTICED_WITHIN_S, now())
+
     def note_downtime(self, name: str, started: float, ended: float = math.inf) -> Event:
         """Records a cause for the unknown outcomes of this node's own clients. A pause is none."""
         downtime = Event(name, self.name, started, ended)
@@ -165,6 +173,7 @@ class Machine:
     def kill(self, down_s: float) -> None:
         """Sends SIGKILL, and keeps the machine down for at least that long."""
         if self.process:
+            self.notice_interrupted_restart()
             self.note_signal("SIGKILL")
             status = processes.kill(self.process)
             if status != -signal.SIGKILL:
