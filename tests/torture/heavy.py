@@ -151,14 +151,9 @@ def await_shortage_results(scene: Scene, keys: Keys) -> Task:
 
 
 def backlog_problem(keys: Keys) -> str | None:
-    """Only a queue with a backlog can show that it delivers jobs while it refuses new ones."""
-    for key in keys.all:
-        done = [one for one in list(key.operations) if one.is_ok and key.workload == "jobs"]
-        pushed = sum(one.action == "add" for one in done)
-        popped = sum(len(one.result) for one in done if one.action == "pop")
-        if pushed - popped >= BACKLOG_MIN:
-            return None
-    return f"no queue has reached a backlog of {BACKLOG_MIN} jobs"
+    """Some queues' consumers begin only at a backlog, so that they get jobs during a shortage."""
+    idle = [key.name for key in keys.all if key.workload == "jobs" and not key.having("pop")]
+    return f"{', '.join(idle)} have not reached a backlog of {BACKLOG_MIN} jobs" if idle else None
 
 
 def run_shortage(trial: Trial, strain: Strain, seed: int) -> None:
