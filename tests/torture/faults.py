@@ -9,7 +9,7 @@ from typing import NamedTuple
 import certificates
 import damage
 from cluster import TICK_S, Task
-from history import Failure, now, say
+from history import Event, Failure, now, say
 from machine import Machine, fail_power, metric_in
 from network import Host, Impairment, checked_move
 from scene import OUTAGE_S, Scene
@@ -17,6 +17,9 @@ from victims import Victim, is_volume
 
 # Longer than two replacements and removals in a row, and than the retention of tombstones.
 LONG_OUTAGE_S = (50, 75)
+# After a cut of this length, a client's connection counts as failed. A key that holds 1 MiB of unconfirmed
+# replies drops them once it has not heard from their receivers for almost a minute.
+CONNECTION_FAILS_AFTER_S = 45
 # Longer than the time for which a key remembers the results of ordinary writes.
 MAJORITY_OUTAGE_S = (11, 25)
 BATTERY_S = [0, 3, 6, 10]
@@ -124,7 +127,13 @@ def cut_area(scene: Scene, scopes: list[str], bounds: tuple[float, float]) -> Ta
     """Cuts an area off, together with its clients."""
     name, contains = scene.area(scene.machine().host, scopes)
     impairment = Impairment(lambda source, target: contains(source) != contains(target), loss=1)
-    yield from scene.impair(name, impairment, scene.duration(bounds))
+    seconds = scene.duration(bounds)
+    if seconds > CONNECTION_FAILS_AFTER_S:
+        failure = Event("long cut", name, now() + CONNECTION_FAILS_AFTER_S, now() + seconds)
+        hosts = [*scene.cluster.applications, *(machine.host for machine in scene.cluster.machines)]
+        for host in filter(contains, hosts):
+            host.downtimes.append(failure)
+    yield from scene.impair(name, impairment, seconds)
 
 
 def cut(scene: Scene) -> Task:
