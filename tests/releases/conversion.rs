@@ -1,4 +1,4 @@
-//! Data directories of formats 6 to 10 stay unchanged until every member has been seen at 0.5.0 or later.
+//! Data directories of formats 6 to 11 stay unchanged until every member has been seen at 0.6.0 or later.
 
 use crate::data::{read_back, restore_saved};
 use anser_testkit::standalone::StandaloneNode;
@@ -32,10 +32,18 @@ fn checksums(directory: &Path) -> BTreeMap<PathBuf, u32> {
     files
 }
 
+/// Gives a directory of a retired format the identity that the end of its roll call would.
+pub(crate) fn mark_as_converted(node: &TestNode, format: u32) {
+    let identity = node.directory.join("data/identity");
+    let text = fs::read_to_string(&identity).unwrap().replace(&format!("format {format}"), "format 12");
+    let (fields, _) = text.split_once("crc32c ").unwrap();
+    fs::write(identity, format!("{fields}crc32c {:08x}\n", crc32c::crc32c(fields.as_bytes()))).unwrap();
+}
+
 #[test]
 fn directory_is_unchanged_until_the_last_member_is_seen() {
     for (release, last_has_lost_its_data) in
-        [("0.1.0", true), ("0.2.0", false), ("0.3.0", false), ("0.4.0", true)]
+        [("0.1.0", true), ("0.2.0", false), ("0.3.0", false), ("0.4.0", true), ("0.5.0", false)]
     {
         let cluster = restore_saved(&crate::directory().join(release).join("data.tar.gz"), Setup::default());
         let [first, second, last] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
@@ -65,14 +73,11 @@ fn directory_is_unchanged_until_the_last_member_is_seen() {
 fn converted_member_vouches_for_a_member_that_is_down() {
     let cluster = restore_saved(&crate::directory().join("0.4.0/data.tar.gz"), Setup::default());
     let [first, second, last] = &cluster.nodes[..] else { panic!("the cluster has three nodes") };
-    let identity = first.directory.join("data/identity");
-    let text = fs::read_to_string(&identity).unwrap().replace("format 10", "format 11");
-    let (fields, _) = text.split_once("crc32c ").unwrap();
-    fs::write(identity, format!("{fields}crc32c {:08x}\n", crc32c::crc32c(fields.as_bytes()))).unwrap();
+    mark_as_converted(first, 10);
 
     let _running = [start(first), start(second)];
     wait_for("the second node has converted its directory", READY_WITHIN, || {
-        fs::read_to_string(second.directory.join("data/identity")).unwrap().contains("\nformat 11\n")
+        fs::read_to_string(second.directory.join("data/identity")).unwrap().contains("\nformat 12\n")
     });
     let _last = start(last);
     cluster.wait_healthy();

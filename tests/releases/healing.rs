@@ -3,6 +3,7 @@
 //!
 //! `save_healing.sh` created the fixtures. n4 is replaced, and n1 has a hole that waits for n2.
 
+use crate::conversion::mark_as_converted;
 use crate::data::restore_saved;
 use anser_testkit::standalone::StandaloneNode;
 use anser_testkit::{READY_WITHIN, Setup, TestCluster, TestNode, node_command, wait_for};
@@ -25,6 +26,8 @@ fn replicas_of_n4(cluster: &TestCluster) -> u64 {
 fn saved_holes_stubs_and_replacements_are_kept_and_healed() {
     for archive in crate::of_releases("healing.tar.gz") {
         let mut cluster = restore_saved(&archive, Setup { words: &["--nodes", "4"], ..Setup::default() });
+        // The roll call would wait for the members that stay down.
+        mark_as_converted(&cluster.nodes[0], 11);
         let running = [0, 2].map(|node| start(&cluster.nodes[node]));
         let damaged = &cluster.nodes[0];
         wait_for("the hole and the stubs are recovered", READY_WITHIN, || {

@@ -9,7 +9,8 @@ queues    Upgrades three nodes under producers and BRPOP workers, and then resta
           closed connection. Afterwards, none may be lost: the workers then use the nodes that stay up.
 refusal   Starts today's build beside retired nodes, with their data directory and with an empty one. It must
           give the remedy, and neither change the old directory nor raise the cluster's version.
-init      Initializes a cluster with the commands of earlier releases, which must fail with a retired member.
+init      Initializes a cluster with a retired member. Today's command must fail. After that of the retired
+          release, the member must stay out until its upgrade.
 
 The first two run under load. One writer overwrites, deletes and reads keys without contexts, with the
 released client and with today's. The released `anser bench` and Redis clients use an available and a
@@ -35,10 +36,8 @@ import rolling
 from rolling import READY_WITHIN_S, Broken, Node, Writer, replace, run, wait_for
 
 RELEASED = "8df971ed"
-"""The commit of the newest release."""
-OLDEST = "dae24aaf48e2"
-"""The commit of the oldest release whose nodes today's build accepts. It also runs beside retired nodes."""
-RETIRED = "8d82cfce"
+"""The commit of the newest release. It also runs beside retired nodes."""
+RETIRED = "dae24aaf48e2"
 """The commit of the newest release whose nodes today's build refuses."""
 ROOT = Path(__file__).resolve().parents[2]
 POLLS_S = 5.0
@@ -77,10 +76,6 @@ class Builds:
     @cached_property
     def retired(self) -> Path:
         return Path(self.arguments.retired or build_released(RETIRED)).resolve()
-
-    @cached_property
-    def oldest(self) -> Path:
-        return Path(self.arguments.oldest or build_released(OLDEST)).resolve()
 
     @cached_property
     def old(self) -> Path:
@@ -255,7 +250,7 @@ def refusal(builds: Builds, nodes: list[Node]) -> None:
         writer.write(key)
     check_failure("first install", builds.new, "get", "key", "--profile", writer.profile)
 
-    restart(second, builds.oldest)
+    restart(second, builds.old)
     first.stop()
     before = checksums(first.data())
     first.start(builds.new)
@@ -271,31 +266,32 @@ def refusal(builds: Builds, nodes: list[Node]) -> None:
     first.start(builds.new)
     check_stays_out(first, "upgrade the older members")
     first.stop()
-    check_failure("format 11-empty", builds.oldest, "node", "--config", first.folder / f"{first.name}.toml")
+    check_failure("format 11-empty", builds.retired, "node", "--config", first.folder / f"{first.name}.toml")
     first.start(builds.new)
-    check_stays_out(first, "delete its empty data directory")
+    check_stays_out(first, "or install 0.6.0")
     check_format(second, retired_format)
     # With the remedy, the waiting node enters by itself.
-    restart(last, builds.oldest)
+    restart(last, builds.old)
     first.wait_ready()
     check_nothing_lost(first, writer)
 
 
 def init(builds: Builds, nodes: list[Node]) -> None:
-    """The commands of earlier releases initialize a cluster only if no member is retired."""
-    for node, build in zip(nodes, (builds.new, builds.oldest, builds.retired), strict=True):
+    """A retired member never serves beside today's build, even if an earlier command has listed both."""
+    _, second, last = nodes
+    for node, build in zip(nodes, (builds.new, builds.retired, builds.retired), strict=True):
         node.start(build)
         node.wait_started()
-    check_failure("check that all nodes run the same version", builds.oldest, *rolling.init_words(nodes))
     run(builds.new, *rolling.init_words(nodes), allowed=(3,))
     # This directory has a retired format, but no members to wait for.
-    last = nodes[-1]
-    last.stop()
-    last.start(builds.new)
-    last.wait_started()
-    if "format 11-empty" not in (last.data() / "identity").read_text():
-        raise Broken(f"the converted directory of {last.name} is not marked as empty")
+    second.stop()
+    second.start(builds.new)
+    second.wait_started()
+    if "format 11-empty" not in (second.data() / "identity").read_text():
+        raise Broken(f"the converted directory of {second.name} is not marked as empty")
     run(builds.retired, *rolling.init_words(nodes))
+    wait_for("the retired member is refused", READY_WITHIN_S, partial(second.logged, "first install 0.6.0"))
+    restart(last, builds.old)
     for node in nodes:
         node.wait_ready()
 
@@ -329,8 +325,7 @@ def main() -> int:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="repeatable [default: all]")
-    parser.add_argument("--retired", type=Path, help="the release before --oldest [default: it is built]")
-    parser.add_argument("--oldest", type=Path, help="the oldest accepted release [default: it is built]")
+    parser.add_argument("--retired", type=Path, help="the release before --old [default: it is built]")
     parser.add_argument("--old", type=Path, help="the released build [default: it is built]")
     parser.add_argument("--new", type=Path, help="today's build [default: it is built]")
     parser.add_argument("--port", type=int, default=17600, help="the first of eight ports [default: 17600]")

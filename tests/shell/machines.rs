@@ -144,7 +144,7 @@ impl Boot {
                 replace_after_ms: None,
                 remove_after: anser_membership::RemoveAfter::Off,
                 protocol: Version::NEWEST,
-                cluster_version: Version::OLDEST,
+                cluster_version: Version::NEWEST,
                 quarantined: Vec::new(),
             })),
             COORDINATOR => {

@@ -58,10 +58,9 @@ const DISPATCHERS: [&str; 11] = [
 ];
 
 /// The other core modules that import features, the names of those features, and why.
-const EXCEPTIONS: [(&str, &[&str], &str); 10] = [
+const EXCEPTIONS: [(&str, &[&str], &str); 9] = [
     ("anser_model::ring", &["autopilot"], "re-exports it"),
     ("anser_model::ring::record", &["types"], "keeps a collection's pages in its partition"),
-    ("anser_proto::version", &["types"], "knows the release that each command needs"),
     ("anser_membership::topology", &["autopilot"], "publishes the steps that a guard holds back"),
     ("anser_coordinator::quorum::view", &["page_cache", "space"], "is the only state that operations share"),
     ("anser_replica::config", &["types"], "has the sizes of pages"),

@@ -12,8 +12,6 @@ pub const FOLLOW_UP_RESERVE: usize = 256;
 pub(crate) const OPERATION_MS_MAX: u64 = 60_000;
 /// Upper bound on how long before the requester's deadline the reply is sent, so that it arrives in time.
 pub(crate) const MARGIN_US_MAX: u64 = 5_000;
-/// How long after its first ring record a node may still have to learn the cluster's protocol version.
-pub(crate) const PROTOCOL_NEGOTIATION_MS: u64 = 5_000;
 /// Most mint attempts per put.
 pub(crate) const MINT_ATTEMPTS_MAX: usize = 12;
 /// Shortest wait for a minter before the next one is tried.

@@ -14,9 +14,9 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::Fact;
 use anser_model::NodeId;
+use anser_proto::Tick;
 use anser_proto::quorum::gossip::Gossip;
 use anser_proto::quorum::join::{JoinRequest, JoinStatus};
-use anser_proto::{Capability, Tick};
 use withdrawal::Withdrawal;
 
 /// The peers that are asked at a time besides the driver, which may have died.
@@ -70,8 +70,7 @@ impl Application {
         };
         for node in next.into_iter().chain(self.driver).collect::<BTreeSet<_>>() {
             let request = Box::new(request.clone());
-            // A driver of 0.5.0 knows no withdrawal. It admits the node, which then leaves as a member.
-            if self.withdrawal.has_begun() && versions.peer_supports(&node, Capability::Operations) {
+            if self.withdrawal.has_begun() {
                 cx.send(node, Gossip::Withdraw(request));
             } else {
                 cx.send(node, Gossip::Join(request));

@@ -314,6 +314,10 @@ impl Components {
             Adoption { source: Some(source), .. } => self.swim.ping(cx, source),
             Adoption { source: None, .. } => {}
         }
+        // In a new cluster, the record may create a keyspace before the next poll would reveal the version.
+        if self.is_active() && self.versions.cluster() < cx.local.config.protocol {
+            self.clock_skew.poll(cx, adoption.source);
+        }
         // A first record is not news: it comes from an operator who sends it to all, or was pulled.
         if self.is_active() && !adoption.is_first {
             self.consensus.broadcast_record(cx, self.swim.peers(), adoption.source.is_none());
@@ -424,7 +428,7 @@ impl Components {
         if snapshot.is_some() {
             self.topology.on_peers_changed();
         }
-        self.topology.review(cx, self.swim.peers(), self.versions.cluster());
+        self.topology.review(cx, self.swim.peers());
         if self.topology.report(cx, self.swim.peers(), &self.shards) {
             self.proposer().propose(cx);
             self.topology.defer_proposal(cx);

@@ -4,8 +4,9 @@
 //! learn the dead member's version. The same poll samples the peer's clock (`clock_skew`).
 //!
 //! Invariants: the version never decreases. It is durable before it is published, so an older build never
-//! opens a data directory that may contain newer formats. A node takes its first record only once every
-//! member is known to speak [`Version::OLDEST`], since it uses and reports that version from then on.
+//! opens a data directory that may contain newer formats. A node takes its first record from a peer only
+//! together with the cluster version that the peer reports. It thus has its cluster's rules, and never
+//! enters a cluster below [`Version::OLDEST`].
 //!
 //! Deliberately absent: the new formats themselves. Each actor enables its own on `Fact::ClusterProtocol`.
 
@@ -16,7 +17,7 @@ use alloc::vec::Vec;
 use anser_machine::{DiskRequest, Fact};
 use anser_model::NodeId;
 use anser_model::ring::Record;
-use anser_proto::{Capability, Tick, Version};
+use anser_proto::{Tick, Version};
 
 /// The interval between polls, which visit the peers in turn.
 const POLL_INTERVAL_MS: u64 = 1000;
@@ -37,6 +38,8 @@ pub(crate) struct ProtocolVersions {
     peers: BTreeMap<NodeId, Version>,
     /// The cluster version that each peer has reported. Whether the peer is a member may be known only later.
     reported: BTreeMap<NodeId, Version>,
+    /// Whether a peer that offers a first record has reported a supported cluster version.
+    may_enter: bool,
     is_saving: bool,
     retry_save_at: Option<Tick>,
     /// The end of the wait for a new cluster's version.
@@ -47,12 +50,14 @@ pub(crate) struct ProtocolVersions {
 }
 
 impl ProtocolVersions {
-    /// Starts from the cluster version in the data directory.
-    pub fn new(cluster: Version) -> ProtocolVersions {
+    /// Starts from the cluster version in the data directory. That of an empty directory may be lower than
+    /// any cluster's.
+    pub fn new(stored: Version) -> ProtocolVersions {
         ProtocolVersions {
-            cluster,
+            cluster: stored.max(Version::OLDEST),
             peers: BTreeMap::new(),
             reported: BTreeMap::new(),
+            may_enter: false,
             is_saving: false,
             retry_save_at: None,
             negotiation_ends: Tick(0),
@@ -81,14 +86,23 @@ impl ProtocolVersions {
         if cx.record().is_some() { self.cluster } else { Version::ONE }
     }
 
-    /// Whether the peer's cluster may still have members before [`Version::OLDEST`]. Only a peer of exactly
-    /// that version works with those. They could not read what this node writes.
-    pub fn may_have_retired_members(&self, peer: &NodeId) -> bool {
-        self.peers.get(peer) == Some(&Version::OLDEST)
-            && self.reported.get(peer).is_none_or(|cluster| *cluster < Version::OLDEST)
+    /// Prepares to take the first record from a peer. Returns false while the peer's cluster version is
+    /// unknown, or so low that some members could not read what this node writes.
+    ///
+    /// The disk serves its requests in order, so the version is published before the record.
+    pub fn enter_through(&mut self, cx: &mut Context, peer: &NodeId) -> bool {
+        if !self.peers.contains_key(peer) {
+            // Only a handshake lets a report count, so waiting would not help.
+            return true;
+        }
+        let Some(reported) = self.reported.get(peer).copied() else { return false };
+        self.save(cx, reported);
+        // The version never decreases, so a peer that reports a lower one afterwards only lags.
+        self.may_enter |= reported >= Version::OLDEST;
+        self.may_enter
     }
 
-    /// The members of a genesis record that are not known to speak [`Version::OLDEST`].
+    /// The members of a genesis record that may run a release before 0.5.0.
     pub fn unseen_members(&self, cx: &Context, genesis: &Record) -> Vec<NodeId> {
         // `anser init` marks the cluster's ID only if it has found every member at protocol 5 or later.
         if genesis.cluster.has_removal_by_default() || cx.record().is_some() {
@@ -102,11 +116,6 @@ impl ProtocolVersions {
     /// The peers that have completed a handshake.
     pub fn peers(&self) -> impl Iterator<Item = NodeId> {
         self.peers.keys().copied()
-    }
-
-    /// Whether the last handshake of a peer has shown a capability.
-    pub fn peer_supports(&self, node: &NodeId, capability: Capability) -> bool {
-        self.peers.get(node).is_some_and(|version| version.supports(capability))
     }
 
     /// Restores a version that an earlier generation of this actor has published.
@@ -141,7 +150,7 @@ impl ProtocolVersions {
         true
     }
 
-    /// Records a peer's report of the cluster version. A wiped node of 0.5.0 briefly reports protocol 3.
+    /// Records a peer's report of the cluster version. A wiped node of 0.6.0 briefly reports protocol 5.
     pub fn on_report(&mut self, cx: &Context, node: NodeId, cluster: Version) {
         if cx.lists(&node).unwrap_or_else(|| self.peers.contains_key(&node)) {
             let reported = self.reported.entry(node).or_insert(cluster);
@@ -158,16 +167,19 @@ impl ProtocolVersions {
     /// Saves a higher cluster version, if the known versions justify one.
     pub fn try_upgrade(&mut self, cx: &mut Context) {
         let own = cx.local.config.protocol;
-        if self.cluster >= own || self.is_saving || self.retry_save_at.is_some() || cx.local.disk_failed {
-            return;
-        }
-        let Some(record) = cx.record() else { return };
+        let Some(record) = cx.record().filter(|_| self.cluster < own) else { return };
         let members = || record.roster.iter().map(|entry| entry.member.node);
         let version_of = |node| self.peers.get(&node).copied().unwrap_or(Version::OLDEST);
         let common = members().map(|node| if node == cx.me() { own } else { version_of(node) }).min();
         let reported = members().filter_map(|node| self.reported.get(&node).copied()).max();
-        let version = common.max(reported).unwrap_or(Version::OLDEST).min(own);
-        if version > self.cluster {
+        self.save(cx, common.max(reported).unwrap_or(Version::OLDEST));
+    }
+
+    /// Saves a version that every member supports, if it is higher than the durable one.
+    fn save(&mut self, cx: &mut Context, version: Version) {
+        let version = version.min(cx.local.config.protocol);
+        let may_save = !self.is_saving && self.retry_save_at.is_none() && !cx.local.disk_failed;
+        if version > self.cluster && may_save {
             self.is_saving = true;
             cx.out.disk(DiskRequest::UpgradeFormat(version));
         }

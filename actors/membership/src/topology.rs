@@ -14,11 +14,11 @@
 //! 5. The driver proposes a record that commits these moves, and starts further ones. Steps 4 and 5 repeat
 //!    until the placement equals the target.
 //!
-//! A decommission has the same steps. A last record removes the member once it is *drained*: it holds neither
-//! replicas nor hints.
+//! A decommission has the same steps. A last record removes the member once it reports that it holds neither
+//! replicas nor hints (`ReadyToLeave`).
 //!
-//! Invariant (I-15): a move completes only after its target has reported, under the current record, that it
-//! holds all required data.
+//! Invariant (I-15): a move completes only after its receiver has reported, under the current record, that
+//! it holds all required data.
 
 mod admission;
 mod confirmations;
@@ -43,11 +43,11 @@ use anser_model::ring::{
     HeldHealing, HeldRemoval, MaintenanceWindow, MemberState, Move, MoveProgress, Record, RosterEntry,
 };
 use anser_model::{Member, NodeId, RingVersion};
+use anser_proto::Tick;
 use anser_proto::quorum::gossip::Gossip;
 use anser_proto::quorum::join::JoinRequest;
 use anser_proto::quorum::sync::MemberCondition;
 use anser_proto::risk::{ComingRemoval, RiskReport};
-use anser_proto::{Capability, Tick, Version};
 use confirmations::PendingConfirmations;
 use cooldown::Cooldown;
 use downtime::Downtime;
@@ -79,8 +79,6 @@ pub(crate) struct Topology {
     confirmations: PendingConfirmations,
     states: RosterStates,
     countdown: Countdown,
-    /// Whether every member is known to support [`Capability::Operations`].
-    supports_operations: bool,
     /// This node's last report, and the driver that it went to.
     last_report: Option<(MoveReport, NodeId)>,
     report_at: Option<Tick>,
@@ -129,12 +127,6 @@ impl Topology {
         self.countdown.remaining(cx)
     }
 
-    /// Whether the successor of `base` may have events and a maintenance window. If `base` has events,
-    /// another node has already seen that every member supports them.
-    pub fn supports_operations(&self, base: &Record) -> bool {
-        self.supports_operations || !base.events.is_empty()
-    }
-
     /// Learns which members report a full disk.
     pub fn on_conditions(&mut self, conditions: &BTreeMap<NodeId, Arc<MemberCondition>>) {
         let full = conditions.iter().filter(|(_, condition)| condition.is_disk_full);
@@ -149,9 +141,7 @@ impl Topology {
 
     /// Finds the dead members that are due for replacement or removal, and the nodes that may join. Precedes
     /// [`Self::report`].
-    pub fn review(&mut self, cx: &mut Context, peers: &PeerTable, cluster_version: Version) {
-        self.supports_operations = cluster_version.supports(Capability::Operations);
-        self.downtime.on_cluster_version(cluster_version);
+    pub fn review(&mut self, cx: &mut Context, peers: &PeerTable) {
         self.downtime.review(cx, peers);
         if let Some(record) = cx.record() {
             self.confirmations.follow(cx.now, &record);
@@ -203,7 +193,6 @@ impl Topology {
                 admission,
                 states: self.states,
                 countdown: self.countdown,
-                supports_operations: self.supports_operations,
                 ..Topology::default()
             };
             return false;
@@ -284,12 +273,7 @@ impl Topology {
                 )
             })
             .or_else(|| base.without_decommissioned(is_drained))
-            .or_else(|| {
-                if !self.downtime.tracks_confirmations(base) {
-                    return None;
-                }
-                base.with_confirmations(is_silent, has_confirmed)
-            })
+            .or_else(|| base.with_confirmations(is_silent, has_confirmed))
             .or_else(|| base.without_replaced(is_expired, is_silent))
     }
 
@@ -297,10 +281,8 @@ impl Topology {
     /// and it has the exclusions and the confirmations that are due.
     pub fn complete(&self, cx: &Context, peers: &PeerTable, base: &Record, next: Record) -> Record {
         let mut next = self.downtime.with_successors(cx, peers, base, &next).unwrap_or(next);
-        if self.downtime.tracks_confirmations(base) {
-            let has_confirmed = |member: &Member| self.confirmations.has_confirmed(base, member);
-            next.track_confirmations(base, |node| !peers.is_up(node), has_confirmed);
-        }
+        let has_confirmed = |member: &Member| self.confirmations.has_confirmed(base, member);
+        next.track_confirmations(base, |node| !peers.is_up(node), has_confirmed);
         next
     }
 

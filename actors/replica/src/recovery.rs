@@ -116,8 +116,7 @@ impl Recovery {
 
     /// Records the loss of the SSTables whose index is unreadable, once the ring is known.
     ///
-    /// The shard does not serve until then, since reads would return the versions that they superseded. A
-    /// sole replica thus waits for protocol 6.
+    /// The shard does not serve until then, since reads would return the versions that they superseded.
     fn record_unreadable(&mut self, shard: &mut Shard, out: &mut Outbox) {
         if shard.assignment.is_none() {
             return;
@@ -223,8 +222,8 @@ impl Recovery {
         self.record_damage(shard, out);
     }
 
-    /// Opens the holes that have waited for the ring or for the cluster protocol.
-    pub fn record_damage(&mut self, shard: &mut Shard, out: &mut Outbox) {
+    /// Opens the holes that have waited for the ring.
+    fn record_damage(&mut self, shard: &mut Shard, out: &mut Outbox) {
         self.record_unreadable(shard, out);
         let damage = core::mem::take(&mut self.early_damage);
         self.on_damage(shard, damage.into_iter().collect(), out);

@@ -285,12 +285,7 @@ impl Replica {
             Fact::HintsRuledOut(dcs) => gc.walk.on_hints_ruled_out(dcs),
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
             Fact::ClusterProtocol(version) => {
-                shard.recovers_by_key = version.supports(Capability::DamageRecovery);
-                shard.supports_feeds = version.supports(Capability::Feeds);
                 shard.disk_space.is_reported = version.supports(Capability::SpaceReports);
-                shard.follow_feeds(now, out);
-                recovery.record_damage(shard, out);
-                shard.notify(ShardNotice::StatusChanged);
             }
             Fact::LossAccepted(accepted) => {
                 shard.discard_numbers_after(&accepted, out);

@@ -136,10 +136,6 @@ pub(crate) struct Shard {
     /// `None` until the node has adopted a ring record.
     pub assignment: Option<ShardAssignment>,
     pub status: ReplicaStatus,
-    /// Whether the cluster supports [`anser_proto::Capability::DamageRecovery`].
-    pub recovers_by_key: bool,
-    /// Whether the cluster supports [`anser_proto::Capability::Feeds`].
-    pub supports_feeds: bool,
     pub bad_blocks: BadBlocks,
     pub engine: Engine,
     pub log: LogTail,
@@ -168,8 +164,6 @@ impl Shard {
             phase: ShardPhase::New,
             assignment: None,
             status: ReplicaStatus::intact(),
-            recovers_by_key: false,
-            supports_feeds: false,
             bad_blocks: BadBlocks::default(),
             engine,
             log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
@@ -300,7 +294,7 @@ impl Shard {
         let assignment = ShardAssignment::new(record, &self.config);
         self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
         if let Some(previous) = &self.assignment {
-            self.status.lose_new_sole_replicas(previous, &assignment, self.recovers_by_key);
+            self.status.lose_new_sole_replicas(previous, &assignment);
             self.status.narrow_losses(|partition| previous.is_joining(partition), &assignment);
         }
         self.assignment = Some(assignment);

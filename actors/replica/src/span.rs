@@ -1,6 +1,5 @@
 //! Operations on spans: ranges of stored keys within one partition, such as a hole or a page.
 
-use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::ring::KeyPosition;
 use anser_model::{KeyspaceId, PartitionId};
@@ -38,22 +37,6 @@ pub(crate) fn of_tree(tree: TreeId) -> KeySpan {
     of_positions(tree, KeyPosition(0)..=KeyPosition(u32::MAX))
 }
 
-/// Splits a span where each of these keyspaces starts. They must be in ascending order.
-///
-/// A part starts exactly where a page of the previous keyspace ends, so that it does not overlap that page.
-pub(crate) fn split(mut rest: KeySpan, keyspaces: &[KeyspaceId]) -> Vec<KeySpan> {
-    let partition = rest.partition;
-    let mut parts = Vec::new();
-    for bound in keyspaces.iter().map(|keyspace| StoreKey::before(partition, *keyspace, KeyPosition(0))) {
-        if rest.from < bound && bound < rest.to {
-            let from = core::mem::replace(&mut rest.from, bound.clone());
-            parts.push(KeySpan { partition, from, to: bound });
-        }
-    }
-    parts.push(rest);
-    parts
-}
-
 /// The tree and the hash position with which an encoded key starts; `None` if it is too short.
 pub(crate) fn position_of(key: &[u8]) -> Option<(TreeId, KeyPosition)> {
     let (partition, rest) = key.split_first_chunk()?;
@@ -87,17 +70,6 @@ pub(crate) fn contains(span: &KeySpan, key: &StoreKey) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_parts_of_a_span_overlap_no_page_of_another_keyspace() {
-        let partition = PartitionId(1);
-        let start = |keyspace| StoreKey::before(partition, KeyspaceId(keyspace), KeyPosition(0));
-        let pages = [1, 2, 3].map(|keyspace| within(partition, &start(keyspace), Some(&start(keyspace + 1))));
-        let parts = split(of_partition(partition), &[KeyspaceId(2), KeyspaceId(3)]);
-        let overlaps: Vec<[bool; 3]> =
-            parts.iter().map(|part| pages.each_ref().map(|page| overlap(part, page))).collect();
-        assert_eq!(overlaps, [[true, false, false], [false, true, false], [false, false, true]]);
-    }
 
     #[test]
     fn a_range_is_split_at_the_partitions_that_it_crosses() {

@@ -190,8 +190,14 @@ impl Bench {
     /// A shard that has no ring and has not started recovery.
     pub fn cold(config: ReplicaConfig, disk: FakeDisk) -> Bench {
         let now = Now { tick: Tick(10), wall_ms: WALL_MS };
+        let mut replica = Replica::new(config);
+        replica.handle(
+            now,
+            Event::Fact(Fact::ClusterProtocol(anser_proto::Version::NEWEST)),
+            &mut Outbox::new(),
+        );
         Bench {
-            replica: Replica::new(config),
+            replica,
             disk,
             now,
             counts: Vec::new(),
@@ -370,24 +376,6 @@ impl Bench {
     pub fn asked(&mut self) -> Vec<Envelope> {
         let me = member(1).node;
         self.sent.extract_if(.., |envelope| envelope.to.node != me).collect()
-    }
-
-    /// Delivers the shard's messages to itself, and serves the disk, until both are idle.
-    pub fn run_until_idle(&mut self) {
-        loop {
-            let sent = core::mem::take(&mut self.sent);
-            let (own, others): (Vec<_>, Vec<_>) =
-                sent.into_iter().partition(|envelope| envelope.to.node == member(1).node);
-            self.sent = others;
-            if own.is_empty() && self.disk.is_idle() {
-                return;
-            }
-            for envelope in own {
-                assert_eq!(self.step(Event::Message(envelope)), []);
-            }
-            assert_eq!(self.serve_disk(), []);
-            assert_eq!(self.sync(), []);
-        }
     }
 
     /// Delivers a peer's reply to a request.

@@ -298,9 +298,7 @@ impl Transfers {
         if shard.is_serving()
             && let Some(ring) = &shard.assignment
         {
-            if shard.recovers_by_key {
-                self.jobs.accept_lost_keys(shard, now, accepted);
-            }
+            self.jobs.accept_lost_keys(shard, now, accepted);
             shard.status.accept_loss(&accepted.gone, ring);
             shard.notify(ShardNotice::StatusChanged);
         }

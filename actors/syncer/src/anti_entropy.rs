@@ -97,8 +97,6 @@ pub(crate) struct AntiEntropy {
     repair_not_before: Tick,
     wan: Wan,
     catch_ups: CatchUps,
-    /// Whether every member can decode a relayed request to catch up.
-    pub may_relay_catch_ups: bool,
     next_lag_report: Tick,
     totals: BTreeMap<KeyspaceId, Totals>,
 }

@@ -9,7 +9,7 @@ use anser_machine::{Event, Fact, Machine, Now, Outbox};
 use anser_model::{Hlc, NodeId};
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::quorum::sync::{SyncReply, SyncRequest};
-use anser_proto::{Body, Capability, Envelope, OpId, Tick};
+use anser_proto::{Body, Envelope, OpId, Tick};
 
 /// The settings of a [`Syncer`].
 #[derive(Clone, Copy, Debug)]
@@ -143,9 +143,6 @@ impl Machine for Syncer {
             Event::Fact(Fact::RootsChanged { shard, roots, dead_from_ms }) => {
                 self.anti_entropy.on_roots(now.tick, shard, roots);
                 self.gc.on_tombstones(cx, shard, dead_from_ms);
-            }
-            Event::Fact(Fact::ClusterProtocol(version)) => {
-                self.anti_entropy.may_relay_catch_ups = version.supports(Capability::SiteReturn);
             }
             Event::Fact(Fact::TombstoneGcPaused(pause)) => self.gc.on_pause_published(pause),
             Event::Fact(Fact::HintsRuledOut(dcs)) => self.gc.on_survey_published(dcs),

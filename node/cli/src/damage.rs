@@ -6,7 +6,6 @@
 use crate::failure::{Failure, FailureKind};
 use crate::output::name_of;
 use anser_client::Client;
-use anser_model::NodeId;
 use std::time::Duration;
 
 /// The longest delay of a failed command by the search for damage.
@@ -15,14 +14,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The sorted names of the members that report open holes; `None` if no member replies.
 pub(crate) async fn members_with_holes(client: &Client) -> Option<Vec<String>> {
     let cluster = client.cluster().await.ok()?;
-    let nodes: Vec<NodeId> = if let Some(reports) = client.damage(&cluster).await {
-        reports.iter().filter(|(_, report)| !report.holes.is_empty()).map(|(node, _)| *node).collect()
-    } else {
-        // Before protocol 6, members report only their totals.
-        let reports = client.risks(&cluster).await?.reports;
-        reports.iter().filter(|(_, report)| report.corruption.holes > 0).map(|(node, _)| *node).collect()
-    };
-    let mut names: Vec<String> = nodes.iter().map(|node| name_of(&cluster, node)).collect();
+    let reports = client.damage(&cluster).await?;
+    let damaged = reports.iter().filter(|(_, report)| !report.holes.is_empty());
+    let mut names: Vec<String> = damaged.map(|(node, _)| name_of(&cluster, node)).collect();
     names.sort();
     Some(names)
 }

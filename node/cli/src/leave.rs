@@ -3,8 +3,6 @@
 //! Invariant: without `--no-wait`, success means that the node holds no data that the cluster needs, and
 //! never will (I-218). The command talks only to that node, since no other accepts its certificate from a
 //! command.
-//!
-//! A node of 0.5.0 cannot withdraw. The command waits for its admission, and warns if none comes.
 
 use crate::failure::{Failure, FailureKind};
 use crate::health::reachable;
@@ -15,7 +13,7 @@ use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeError, ChangeId, MemberChange, MemberChanges, NodeName};
 use anser_node::config::NodeConfig;
 use anser_proto::admin::{AdminReply, AdminRequest, Departure, NotChanged};
-use anser_proto::{Body, Capability, Refusal, Role};
+use anser_proto::{Body, Refusal, Role};
 use anser_quic::{ClientConnection, ClientEndpoint, Credentials, DialError, Rejection};
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -26,9 +24,6 @@ use std::time::{Duration, Instant};
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long to retry while the node does not answer, or cannot have the change decided.
 const RETRY_FOR: Duration = Duration::from_secs(30);
-/// How long to wait for the admission of a node that cannot withdraw. It exceeds the probation, plus the
-/// minute for which a node may wait to replace a dead member.
-const ADMISSION_WAIT: Duration = Duration::from_secs(75);
 /// Interval at which the node is polled for progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// While no replica moves, the causes are printed after this long.
@@ -138,18 +133,16 @@ impl LocalNode {
     async fn withdraw(&mut self) -> Result<Departure, Failure> {
         let started = Instant::now();
         loop {
-            let version = self.connection.as_ref().map(ClientConnection::version);
-            let can_withdraw = version.is_some_and(|version| version.supports(Capability::Operations));
             // The request is repeated, because a node that restarts forgets an unfinished withdrawal.
-            let request = if can_withdraw { AdminRequest::Withdraw } else { AdminRequest::DescribeDeparture };
-            match self.ask_departure(&request).await? {
+            match self.ask_departure(&AdminRequest::Withdraw).await? {
                 Departure::NoCluster => {}
                 Departure::Removed => return Ok(Departure::NoCluster),
                 admitted @ (Departure::Staying { .. } | Departure::Leaving { .. }) => return Ok(admitted),
             }
-            if let Some(warning) = give_up_withdrawal(can_withdraw, started.elapsed())? {
-                output::note(warning);
-                return Ok(Departure::NoCluster);
+            if started.elapsed() >= RETRY_FOR {
+                let line = "unknown: the cluster may still admit the node; check that the node reaches a \
+                            majority of the voters, and run this command again";
+                return Err(Failure::new(FailureKind::Unknown, line));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -290,19 +283,6 @@ impl LocalNode {
     }
 }
 
-/// Ends the wait for a node that has neither withdrawn nor joined, with a failure or a warning. `None` while
-/// the wait goes on.
-fn give_up_withdrawal(can_withdraw: bool, waited: Duration) -> Result<Option<&'static str>, Failure> {
-    if can_withdraw && waited >= RETRY_FOR {
-        let line = "unknown: the cluster may still admit the node; check that the node reaches a majority \
-                    of the voters, and run this command again";
-        return Err(Failure::new(FailureKind::Unknown, line));
-    }
-    // No retry helps an older node that its cluster refuses, so a failure would hold its hook for ever.
-    let warning = "warning: the node runs an older release, and could still join later; stop it now";
-    Ok((waited >= ADMISSION_WAIT).then_some(warning))
-}
-
 /// The failure for a refused removal. It may succeed later, when other nodes have joined.
 fn refusal(error: &ChangeError) -> Failure {
     let line = match error {
@@ -313,18 +293,4 @@ fn refusal(error: &ChangeError) -> Failure {
         other => format!("{other}; the node stays a member"),
     };
     Failure::new(FailureKind::Unavailable, line)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_older_node_may_stop_without_a_withdrawal() {
-        assert!(matches!(give_up_withdrawal(true, Duration::ZERO), Ok(None)));
-        assert!(give_up_withdrawal(true, RETRY_FOR).is_err());
-        assert!(give_up_withdrawal(true, ADMISSION_WAIT).is_err());
-        assert!(matches!(give_up_withdrawal(false, RETRY_FOR), Ok(None)));
-        assert!(matches!(give_up_withdrawal(false, ADMISSION_WAIT), Ok(Some(_))));
-    }
 }

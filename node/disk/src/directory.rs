@@ -12,6 +12,7 @@ mod identity;
 mod quarantine;
 
 pub use error::OpenError;
+pub(super) use format::EMPTY_VERSION;
 pub use format::FORMAT;
 pub(super) use identity::{IDENTITY, IDENTITY_NEW, Identity, IdentityFiles};
 pub use quarantine::{quarantine, quarantined_directories};
@@ -23,7 +24,6 @@ use super::sled_trees::LOG;
 use super::table_store::TableStore;
 use super::witness;
 use anser_model::DirectoryId;
-use anser_proto::Version;
 use anser_storage::store::StoreError;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};
@@ -118,7 +118,7 @@ fn begin_creation(dir: &Path, config: &DiskConfig) -> io::Result<Identity> {
         directory,
         node: config.node,
         shards: config.shards.max(1),
-        required_version: Version::OLDEST,
+        required_version: EMPTY_VERSION,
         is_empty: true,
         generation: 0,
     };

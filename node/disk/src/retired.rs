@@ -1,11 +1,11 @@
-//! A data directory of formats 6 to 10, whose cluster may still have members of a release before 0.5.0.
-//! A node of 0.5.0 also has such a directory until it has learnt that no member is older.
+//! A data directory of formats 6 to 11, whose cluster may still have members of a release before 0.6.0.
+//! A node of 0.6.0 also has such a directory until it has learnt that no member is older.
 //!
 //! Invariant: none of its files changes before [`RetiredDirectory::convert`]. sled rewrites a database when
 //! it opens it, so the slots are read from a temporary copy of the log database.
 
 use super::config::DiskConfig;
-use super::directory::{self, Directory, Identity, IdentityFiles, OpenError};
+use super::directory::{self, Directory, EMPTY_VERSION, Identity, IdentityFiles, OpenError};
 use super::migration_space;
 use super::probes::DiskProbes;
 use super::sled_trees::errors::guarded;
@@ -30,13 +30,13 @@ const COPY: &str = "slots.copy";
 pub struct RetiredDirectory(Directory);
 
 impl RetiredDirectory {
-    /// Locks `dir` if it has a retired format. Any other directory, including a missing one or one with a
-    /// corrupt identity, is left to [`Disk::open`](super::Disk::open).
+    /// Locks `dir` if it has a retired format. Any other directory, including a missing one, an empty one
+    /// or one with a corrupt identity, is left to [`Disk::open`](super::Disk::open).
     pub fn find(dir: &Path, node: NodeId) -> Result<Option<RetiredDirectory>, OpenError> {
         match IdentityFiles::read(dir).identity() {
             // A second read might succeed, and the node would then serve from a retired format.
             Err(error @ OpenError::Failed { .. }) => Err(error),
-            Ok(Some(identity)) if identity.required_version < Version::OLDEST => {
+            Ok(Some(identity)) if identity.required_version < Version::OLDEST && !identity.is_empty => {
                 let directory = directory::open(dir, &DiskConfig::new(node, identity.shards))?;
                 Ok(Some(RetiredDirectory(directory)))
             }
@@ -100,11 +100,15 @@ impl RetiredDirectory {
         Ok(())
     }
 
-    /// Irreversibly raises the directory to format 11, which may contain all that the retired ones do.
-    /// `is_empty` states that it has no ring slot.
+    /// Irreversibly raises the directory to format 12, which may contain all that the retired ones do.
+    /// `is_empty` states that it has no ring slot. It then gets the format of a new directory.
     pub fn convert(self, is_empty: bool) -> Result<(), OpenError> {
         let Directory { dir, identity, .. } = &self.0;
-        let converted = Identity { required_version: Version::OLDEST, is_empty, ..*identity };
+        let converted = if is_empty {
+            Identity { required_version: EMPTY_VERSION, is_empty, ..*identity }
+        } else {
+            identity.raised_to(Version::OLDEST).unwrap_or(*identity)
+        };
         converted.replace_in(dir).map_err(|error| OpenError::io(dir, &error))
     }
 }

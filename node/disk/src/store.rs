@@ -123,16 +123,16 @@ impl Store {
         identity.required_version
     }
 
-    /// Durably records that the directory is no longer empty, so that the previous release can open it.
-    pub fn clear_empty_mark(&self) -> Result<(), StoreError> {
+    /// Durably gives an empty directory the oldest format of a member. Returns whether it was empty.
+    pub fn enter_cluster(&self) -> Result<bool, StoreError> {
         let mut identity = lock(&self.identity);
-        if identity.is_empty {
-            let next = Identity { is_empty: false, ..*identity };
-            next.replace_in(&self.dir)
-                .map_err(|error| StoreError::Failed(format!("cannot replace the identity file: {error}")))?;
-            *identity = next;
-        }
-        Ok(())
+        let Some(next) = identity.raised_to(Version::OLDEST).filter(|_| identity.is_empty) else {
+            return Ok(false);
+        };
+        next.replace_in(&self.dir)
+            .map_err(|error| StoreError::Failed(format!("cannot replace the identity file: {error}")))?;
+        *identity = next;
+        Ok(true)
     }
 
     /// Updates the witness. Call it after the sync that it records.

@@ -59,7 +59,7 @@ use anser_model::{Key, KeyspaceName};
 use anser_proto::access::Sender;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::consensus::register::ExecuteRequest;
-use anser_proto::{Body, Capability, Envelope, Role};
+use anser_proto::{Body, Envelope, Role};
 pub(crate) use bulk_writes::BULK_TIMEOUT;
 use catalogue::KeyspaceCache;
 use confirmations::Confirmations;
@@ -300,17 +300,7 @@ impl Store {
             );
             return Err(StoreError::Refused(Cause::NotLinearizable, why));
         }
-        self.check_release(command)?;
         if command.is_conditional() { self.check_conditional(keyspace) } else { Ok(()) }
-    }
-
-    /// Checks that every member runs a release that knows a command.
-    pub(crate) fn check_release(&self, command: &Command) -> Result<(), StoreError> {
-        if Capability::needed_by(command).is_some_and(|needed| !self.peers_support(needed)) {
-            let why = "the command needs release 0.6.0 on every member; finish the upgrade of the cluster";
-            return Err(StoreError::refused(Cause::Unsupported, why));
-        }
-        Ok(())
     }
 
     /// Checks that a keyspace allows conditional commands, `WATCH`, and scripts that write.

@@ -172,7 +172,8 @@ impl Disk {
     pub fn create(rng: SimRng, health: Health) -> Disk {
         let reporter = Reporter::default();
         Disk {
-            min_version: Version::OLDEST,
+            // The version of an empty directory.
+            min_version: Version::FIVE,
             health,
             sync_delay_us: 0,
             rng,
@@ -266,7 +267,7 @@ impl Disk {
 
     /// The minimum protocol version of a build that may open the directory.
     pub fn min_version(&self) -> Version {
-        self.min_version
+        self.min_version.max(Version::OLDEST)
     }
 
     /// Limits the disk's free space, or lifts the limit.

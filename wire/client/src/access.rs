@@ -110,7 +110,7 @@ impl Client {
     }
 
     /// The members that do not support [`Client::restore_access`]. The list is always empty, since this
-    /// client needs release 0.5.0 or later on every member.
+    /// client needs release 0.6.0 or later on every member.
     pub async fn members_without_access_backup(&self) -> Result<Vec<NodeId>, RingError> {
         Ok(Vec::new())
     }

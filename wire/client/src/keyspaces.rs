@@ -154,8 +154,7 @@ impl Client {
     ///
     /// # Errors
     /// [`RingError::Refused`] if the keyspace does not exist, or the retention is not between a second and
-    /// 365 days. [`RingError::OldMembers`] until every member runs 0.6.0. See [`RingError`] for the errors of
-    /// every ring change.
+    /// 365 days. See [`RingError`] for the errors of every ring change.
     pub async fn set_feed(&self, name: &KeyspaceName, retention: Option<Duration>) -> Result<(), RingError> {
         // A retention of zero must be refused, and not turn the feed off.
         let to_ms = |retention: Duration| u64::try_from(retention.as_millis()).unwrap_or(u64::MAX).max(1);

@@ -1,6 +1,6 @@
 //! The Rust client for Anser, a Dynamo-style key-value store. It runs on Tokio and connects over QUIC with
 //! mutual TLS. It sends each request directly to a replica of the key, and fails over to other nodes. Every
-//! member of the cluster must run release 0.5.0 or later.
+//! member of the cluster must run release 0.6.0 or later.
 //!
 //! # Getting started
 //!

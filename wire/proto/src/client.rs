@@ -86,16 +86,13 @@ pub enum ClientRequest {
     DescribeJoinPolicies,
     /// Waits for a change in a range, and names the changed keys. Sent to a coordinator.
     Follow(Box<FollowRequest>),
-    /// Asks for the coming automatic removals. Sent to membership. Needs
-    /// [`crate::Capability::Confirmations`].
+    /// Asks for the coming automatic removals. Sent to membership.
     DescribeRemovals,
-    /// Asks for the members' open holes and quarantined directories. Sent to the syncer, which is not ready
-    /// for it until the cluster has [`crate::Capability::DamageRecovery`].
+    /// Asks for the members' open holes and quarantined directories. Sent to the syncer.
     DescribeDamage,
-    /// Asks for the clients whose certificates expire soon. Sent to the syncer. Needs
-    /// [`crate::Capability::Operations`].
+    /// Asks for the clients whose certificates expire soon. Sent to the syncer.
     DescribeExpiringClients,
-    /// Asks for the maintenance window. Sent to membership. Needs [`crate::Capability::Operations`].
+    /// Asks for the maintenance window. Sent to membership.
     DescribeMaintenance,
     /// Asks whether the node has the earlier writes of another data centre. Sent to the syncer.
     CatchUp(Box<CatchUpRequest>),
@@ -103,7 +100,7 @@ pub enum ClientRequest {
     CopyKey(Box<CopyRequest>),
     /// Polls a change feed, or reads a page of it. Sent to a coordinator.
     Feed(Box<FeedRequest>),
-    /// Asks which keyspaces have a change feed. Sent to membership. Needs [`crate::Capability::Feeds`].
+    /// Asks which keyspaces have a change feed. Sent to membership.
     DescribeFeeds,
 }
 

@@ -1,5 +1,4 @@
-//! The report of a member's open holes and quarantined directories. Needs
-//! [`DamageRecovery`](crate::Capability::DamageRecovery).
+//! The report of a member's open holes and quarantined directories.
 //!
 //! Invariant: a truncated report fits the control lane, whatever the damage. It names no key.
 

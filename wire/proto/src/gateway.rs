@@ -41,7 +41,6 @@ pub enum GatewayRequest {
         pattern: Option<Bytes>,
     },
     /// Asks for the address of the gateway's Sentinel port. Reply: `Described`, or a refusal if it has none.
-    /// Needs [`crate::Capability::SentinelPort`].
     DescribeSentinel,
 }
 

@@ -126,7 +126,7 @@ pub enum ReplicaRequest {
     /// Like `ReadSpan`, from protocol 6. Sent by a replica with a hole. Reply: `HolePage`.
     ReadHole(Box<ReadHole>),
     /// Like `MintVersion`, for the first attempt of a `Set` from another node's coordinator. It is never sent
-    /// twice. Needs [`crate::Capability::RemoteMint`].
+    /// twice.
     MintRemote {
         /// The key's location.
         place: KeyLocation,

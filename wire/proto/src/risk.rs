@@ -42,8 +42,7 @@ pub struct CertificateRisks {
     pub is_reload_refused: bool,
 }
 
-/// A recent client or operator whose certificate expires soon. Needs
-/// [`Operations`](crate::Capability::Operations).
+/// A recent client or operator whose certificate expires soon.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ExpiringClient {
     /// The expiry of its certificate.
@@ -200,8 +199,7 @@ impl RisksReply {
     }
 }
 
-/// A silent member that is replaced or leaving, and is removed automatically unless it returns. Needs
-/// [`Confirmations`](crate::Capability::Confirmations).
+/// A silent member that is replaced or leaving, and is removed automatically unless it returns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ComingRemoval {
     /// The member.

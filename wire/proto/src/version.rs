@@ -3,7 +3,6 @@
 //! Each connection uses the newest version that both ends support. A version adds enum variants, at the end,
 //! and new encodings of states. Neither is ever sent to a peer with an older version.
 
-use anser_model::types::operation::{Command, CommandFeature};
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -37,8 +36,8 @@ impl Version {
         Version::TWO,
         Version::ONE,
     ];
-    /// The oldest version that this build accepts from a node. A new cluster starts with it.
-    pub const OLDEST: Version = Version::FIVE;
+    /// The oldest version that this build accepts from a node: that of the previous release.
+    pub const OLDEST: Version = Version::SIX;
     /// The newest version that this build supports.
     pub const NEWEST: Version = Version::SEVEN;
 
@@ -49,7 +48,7 @@ impl Version {
 }
 
 /// A protocol feature that older peers cannot decode. Capabilities are derived from the version and never
-/// sent. A feature that every node has is listed only if replies must be translated for older clients.
+/// sent. A feature that every node has is listed only if older clients or data directories may lack it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Capability {
@@ -59,29 +58,11 @@ pub enum Capability {
     Pages,
     /// [`Failure::Declined`](crate::client::Failure::Declined).
     Objections,
-    /// Ring records with [confirmations](anser_model::ring::Confirmations),
-    /// [`Gossip::HandedOff`](crate::quorum::gossip::Gossip::HandedOff), and the request for the coming
-    /// removals.
-    Confirmations,
-    /// Recovery from damage by key: second copies of metadata and indexes, log pieces that identify
-    /// themselves, holes that name their keys, and [damage reports](crate::damage).
+    /// Second copies of metadata and indexes, and log pieces that identify themselves.
     DamageRecovery,
-    /// The events of the cluster, maintenance windows, forced renewals, and the withdrawal of a node that
-    /// waits for its admission.
-    Operations,
-    /// The [requests](crate::quorum::catch_up) of a client that returns to its data centre.
-    SiteReturn,
-    /// [`GatewayRequest::DescribeSentinel`](crate::gateway::GatewayRequest::DescribeSentinel).
-    SentinelPort,
-    /// [`ReplicaRequest::MintRemote`](crate::replicate::ReplicaRequest::MintRemote).
-    RemoteMint,
     /// [Streams](anser_model::types::operation::StreamCommand): their type, commands, replies and stored
     /// form.
     Streams,
-    /// The commands that update [sketches](anser_model::types::sketch), their rejections, and their cells.
-    Sketches,
-    /// Change feeds: their keyspace setting, their requests, and the LSNs in SSTables.
-    Feeds,
     /// The [extension](anser_model::state::register::RequestExtension) of a request, and registers with kept
     /// replies.
     KeptReplies,
@@ -91,29 +72,12 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// The capability that every member must have before a command may run, if some may lack it.
-    pub fn needed_by(command: &Command) -> Option<Capability> {
-        match command.feature() {
-            CommandFeature::Base => None,
-            CommandFeature::Sketches => Some(Capability::Sketches),
-            CommandFeature::Streams => Some(Capability::Streams),
-        }
-    }
-
     /// The first protocol version with this capability.
     pub const fn since(self) -> Version {
         match self {
             Capability::RevisionMismatch | Capability::Pages => Version::FOUR,
             Capability::Objections => Version::FIVE,
-            Capability::Confirmations
-            | Capability::DamageRecovery
-            | Capability::Operations
-            | Capability::SiteReturn
-            | Capability::RemoteMint
-            | Capability::Streams
-            | Capability::Sketches
-            | Capability::Feeds
-            | Capability::SentinelPort => Version::SIX,
+            Capability::DamageRecovery | Capability::Streams => Version::SIX,
             Capability::KeptReplies | Capability::SpaceReports => Version::SEVEN,
         }
     }

@@ -219,12 +219,15 @@ impl DialError {
 /// The next release to install on a node whose protocol version precedes [`Version::OLDEST`].
 pub fn upgrade_advice(version: Version) -> &'static str {
     match version {
-        Version::ONE => "0.6.0 needs nodes of 0.5.0 or later, not 0.1.0; first install 0.2.0 on every member",
-        Version::TWO => "0.6.0 needs nodes of 0.5.0 or later, not 0.2.0; first install 0.3.0 on every member",
+        Version::ONE => "0.7.0 needs nodes of 0.6.0 or later, not 0.1.0; first install 0.2.0 on every member",
+        Version::TWO => "0.7.0 needs nodes of 0.6.0 or later, not 0.2.0; first install 0.3.0 on every member",
         Version::THREE => {
-            "0.6.0 needs nodes of 0.5.0 or later, not 0.3.0; first install 0.4.0 on every member"
+            "0.7.0 needs nodes of 0.6.0 or later, not 0.3.0; first install 0.4.0 on every member"
         }
-        _ => "0.6.0 needs nodes of 0.5.0 or later, not 0.4.0; first install 0.5.0 on every member",
+        Version::FOUR => {
+            "0.7.0 needs nodes of 0.6.0 or later, not 0.4.0; first install 0.5.0 on every member"
+        }
+        _ => "0.7.0 needs nodes of 0.6.0 or later, not 0.5.0; first install 0.6.0 on every member",
     }
 }
 

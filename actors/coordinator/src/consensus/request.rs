@@ -6,7 +6,7 @@
 use super::target::Target;
 use crate::quorum::route::{KeyspaceInfo, Ring};
 use crate::quorum::view::View;
-use crate::types::commands::{check_capabilities, check_limits};
+use crate::types::commands::check_limits;
 use alloc::string::ToString;
 use alloc::vec;
 use anser_model::state::register::{CONFIRMATIONS_MAX, Request};
@@ -18,7 +18,7 @@ use anser_proto::consensus::limits::check_keys;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
 use anser_proto::replace::{self, EXPIRES_NEVER};
-use anser_proto::{Capability, Role, Tick};
+use anser_proto::{Capability, Role};
 
 /// The message that a request came in, which determines its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,17 +44,12 @@ impl Validated {
         keyspace_info: &KeyspaceInfo,
         execute: ExecuteRequest,
         from: Role,
-        now: Tick,
     ) -> Result<Validated, Failure> {
         check_transaction(&execute.request)?;
-        // A forwarding coordinator has checked them, and may have learned of the upgrade before this one.
-        if from != Role::Coordinator {
-            check_capabilities(&execute.request.commands, view.protocol)?;
-            if execute.request.extension.is_some() && !view.protocol.supports(Capability::KeptReplies) {
-                // After this objection, the sender would pop without the guarantee of a kept reply.
-                let unsupported = Objection::ExtensionUnsupported.into();
-                return Err(if view.is_negotiating(now) { Failure::NotReady } else { unsupported });
-            }
+        // A forwarding coordinator has checked this, and may have learned of the upgrade before this one.
+        let may_extend = from == Role::Coordinator || view.protocol.supports(Capability::KeptReplies);
+        if execute.request.extension.is_some() && !may_extend {
+            return Err(Objection::ExtensionUnsupported.into());
         }
         if execute.request.confirmations().len() > CONFIRMATIONS_MAX {
             return Err(Objection::TooManyCommands.into());

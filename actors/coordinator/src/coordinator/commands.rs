@@ -41,7 +41,7 @@ impl Coordinator {
         let Admitted { answer_by, keyspace_info } = admitted;
         let from = requester.address;
         if keyspace_info.is_linearizable {
-            let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role, now.tick);
+            let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role);
             return self.start_call(requester, answer_by, validated, now, out);
         }
         read_whole(&mut request.request.commands);

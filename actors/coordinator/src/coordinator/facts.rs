@@ -1,7 +1,6 @@
 //! Passes changes of the ring, the peers and the local replicas to the work in flight.
 
 use super::Coordinator;
-use crate::config::PROTOCOL_NEGOTIATION_MS;
 use crate::quorum::operation::{Cx, Input};
 use crate::quorum::route::Ring;
 use crate::quorum::timers::OpNumber;
@@ -14,9 +13,6 @@ impl Coordinator {
     pub(super) fn on_ring(&mut self, now: Now, record: Arc<Record>, out: &mut Outbox) {
         if record.ring_version <= self.view.ring_version() {
             return;
-        }
-        if self.view.ring.is_none() {
-            self.view.negotiation_ends = now.tick.plus_ms(PROTOCOL_NEGOTIATION_MS);
         }
         self.view.latency.retain(|node| record.entry(node).is_some());
         self.view.probes.retain(|node| record.entry(node).is_some());

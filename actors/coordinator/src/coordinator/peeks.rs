@@ -32,7 +32,7 @@ impl Coordinator {
         let keyspace_info = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
         requester.keyspace = Some(keyspace_info.id);
         let role = requester.address.role;
-        let validated = Validated::execute(&mut self.view, &keyspace_info, request, role, now.tick)?;
+        let validated = Validated::execute(&mut self.view, &keyspace_info, request, role)?;
         let op = self.view.next_number();
         let (peek, progress) =
             Peek::start(op, answer_by, validated, &mut Cx { view: &mut self.view, now, out });

@@ -9,7 +9,6 @@ use anser_model::key::KEY_BYTES_MAX;
 use anser_model::level::ReplicaSite;
 use anser_model::types::pages::{is_page_key, one_step};
 use anser_model::{KeyspaceId, KeyspaceName, PartitionId, Requirement};
-use anser_proto::Capability;
 use anser_proto::client::Failure;
 use anser_proto::objection::Objection;
 use anser_proto::queries::scan::ScanRequest;
@@ -90,9 +89,6 @@ pub(crate) fn validate_pinned_pages(view: &View, request: &ReadPages) -> Result<
 /// Validates a read of keys of an exact point.
 pub(crate) fn validate_exact_page(view: &View, request: &ReadChanges) -> Result<(), Failure> {
     let ring = view.ring.as_ref().ok_or(Failure::NotReady)?;
-    if !view.protocol.supports(Capability::Feeds) {
-        return Err(Failure::NotReady);
-    }
     let keyspace_info = identify(ring, &request.keyspace, request.keyspace_id)?;
     let record = ring.record();
     let is_valid = match &request.keys {

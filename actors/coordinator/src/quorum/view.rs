@@ -33,8 +33,6 @@ pub(crate) struct View {
     pub ring: Option<Ring>,
     /// The protocol version that every member supports.
     pub protocol: Version,
-    /// Until then, the oldest version may only mean that this node has started with an empty data directory.
-    pub negotiation_ends: Tick,
     pub peers: Arc<Peers>,
     /// The members that are paused most of the time, which may include this node.
     pub stuttering: Arc<BTreeSet<NodeId>>,
@@ -65,7 +63,6 @@ impl View {
         View {
             ring: None,
             protocol: Version::OLDEST,
-            negotiation_ends: Tick(0),
             peers: Arc::new(Peers::new()),
             stuttering: Arc::default(),
             space: SpaceReports::default(),
@@ -94,11 +91,6 @@ impl View {
     /// Whether a request's key belongs to another coordinator of this node.
     pub fn is_misrouted(&self, body: &Body) -> bool {
         self.config.pool.is_misrouted(body, self.config.generation, self.ring.as_ref().map(Ring::record))
-    }
-
-    /// Whether the cluster probably has a newer protocol version than this node knows.
-    pub fn is_negotiating(&self, now: Tick) -> bool {
-        self.protocol == Version::OLDEST && now < self.negotiation_ends
     }
 
     /// A number that no operation has had.

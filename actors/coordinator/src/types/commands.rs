@@ -12,7 +12,6 @@ use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::consensus::register::ExecuteReply;
 use anser_proto::frame::FRAME_BYTES_MAX;
 use anser_proto::objection::Objection;
-use anser_proto::{Capability, Version};
 
 /// Most bytes of values in the replies to one request, which must fit a frame. It covers the image of a
 /// collection with two full layers of edits.
@@ -53,16 +52,6 @@ pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Resu
         return Err(too_large(value_bytes_max));
     }
     Ok(())
-}
-
-/// Refuses commands that some member could not decode or store (I-265, I-272).
-pub(crate) fn check_capabilities(commands: &[Command], cluster: Version) -> Result<(), Failure> {
-    if commands.iter().filter_map(Capability::needed_by).all(|needed| cluster.supports(needed)) {
-        return Ok(());
-    }
-    // Not a new objection, which a requester of the previous release could not decode.
-    let why = "the command needs release 0.6.0 on every member; finish the upgrade of the cluster";
-    Err(Failure::BadContext(why.into()))
 }
 
 /// Replaces reads in pieces with whole reads, for a key that cannot be paged.

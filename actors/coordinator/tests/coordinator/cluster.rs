@@ -119,6 +119,7 @@ impl World {
             world.coordinators.push(Coordinator::new(config));
             let others = (1..=NODES).filter(|other| *other != n);
             world.peers.push(others.map(|other| (other, PeerState::Alive)).collect());
+            world.hand(n, Event::Fact(Fact::ClusterProtocol(anser_proto::Version::NEWEST)));
             world.hand(n, Event::Fact(Fact::RingAdopted(Arc::clone(&record))));
             world.publish_peers(n);
         }

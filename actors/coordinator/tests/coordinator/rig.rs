@@ -16,7 +16,7 @@ use anser_proto::client::{
 };
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReplicaReply, ReplicaRequest};
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -202,6 +202,7 @@ impl Rig {
     }
 
     fn introduced(mut self) -> Rig {
+        self.handle(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
         self.adopt(Record::clone(&self.record));
         let members = u8::try_from(self.record.roster.len()).unwrap();
         self.peers(&(2..=members).map(|n| (n, PeerState::Alive)).collect::<Vec<_>>());

@@ -345,13 +345,11 @@ impl RingProposer<'_> {
     fn next_proposal(&mut self, cx: &mut Context, base: &Record, attempt: &Attempt) -> Option<Bytes> {
         let mut record = self.next_record(cx, base, attempt)?;
         record.set_maintenance_end(base, cx.corrected_wall_ms);
-        if self.topology.supports_operations(base) {
-            // A record with a new change ID carries the first request of the queue.
-            let request = if record.changes == base.changes { None } else { self.state.queue.front() };
-            let requester = request.and_then(|request| request.requester.as_ref());
-            record.events = self.events(base);
-            record.add_events(base, cx.corrected_wall_ms, requester);
-        }
+        // A record with a new change ID carries the first request of the queue.
+        let request = if record.changes == base.changes { None } else { self.state.queue.front() };
+        let requester = request.and_then(|request| request.requester.as_ref());
+        record.events = self.events(base);
+        record.add_events(base, cx.corrected_wall_ms, requester);
         Some(record.encode())
     }
 

@@ -79,15 +79,14 @@ impl Components {
             Gossip::PullRing { have } => self.consensus.on_pull(cx, from, have),
             // The delta is not for this node's record.
             Gossip::PushRingDelta { .. } => {}
-            // The pull is repeated, and succeeds once the peer has reported a supported cluster version.
-            Gossip::PushRing { records }
-                if cx.record().is_none()
-                    && !records.is_empty()
-                    && self.versions.may_have_retired_members(&node) =>
-            {
-                self.clock_skew.poll(cx, [node]);
+            Gossip::PushRing { records } => {
+                let is_first = cx.record().is_none() && !records.is_empty();
+                if is_first && !self.versions.enter_through(cx, &node) {
+                    // The pull is repeated, and succeeds once the peer has reported a supported version.
+                    return self.clock_skew.poll(cx, [node]);
+                }
+                self.consensus.on_records(cx, node, records);
             }
-            Gossip::PushRing { records } => self.consensus.on_records(cx, node, records),
             Gossip::Prepare { ring_version, ballot } => {
                 self.consensus.on_prepare(cx, from, ring_version, ballot, trusted)
             }

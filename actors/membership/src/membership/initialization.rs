@@ -1,8 +1,8 @@
 //! Serves `anser init`: saves the genesis record and its members' addresses.
 //!
-//! Invariant: the record is saved only once every initial member is known to speak
-//! [`Version::OLDEST`](anser_proto::Version::OLDEST). The command of an older release does not ensure that,
-//! so its request waits until this node has connected to the members.
+//! The command of a release before 0.5.0 checks no member's release, so its request waits until this
+//! node has connected to them. The command of 0.5.0 or 0.6.0 accepts members of 0.5.0. The network refuses
+//! those until their upgrade, which costs a new cluster no data.
 
 use super::Components;
 use crate::context::{Context, ReplyTo, Timer};

@@ -13,18 +13,18 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{AcceptedLoss, Fact};
 use anser_model::merkle::TreeId;
-use anser_model::ring::{Change, MemberState, Record, Replicas, RosterEntry};
+use anser_model::ring::{MemberState, Record, Replicas, RosterEntry};
 use anser_model::{Hlc, Member, NodeId, PartitionId};
 use anser_proto::admin::{
     AccessDescription, AdminReply, AdminRequest, AttributedChange, AttributedInit, Departure,
-    NodeDescription, NotChanged, ReplicasDescription,
+    NodeDescription, ReplicasDescription,
 };
 use anser_proto::client::{
     ClientReply, ClientRequest, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
 };
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::quorum::sync::MerkleTreeName;
-use anser_proto::{Body, Capability, Refusal, Version};
+use anser_proto::{Body, Refusal, Version};
 
 impl Components {
     pub(super) fn on_admin_request(&mut self, cx: &mut Context, from: ReplyTo, request: AdminRequest) {
@@ -87,18 +87,11 @@ impl Components {
         cx.respond_admin(from, reply);
     }
 
-    /// Passes a change to the proposer, unless some member could not decode the resulting record.
+    /// Passes a change to the proposer.
     fn request_change(&mut self, cx: &mut Context, from: ReplyTo, request: AttributedChange) {
-        // The change would have no event yet. Clients of every release repeat it after this refusal.
+        // A new keyspace would begin without the newest guarantees. Every client repeats the change.
         if self.versions.is_negotiating(cx) {
             return cx.refuse(from, Refusal::NotServing);
-        }
-        // Feeds and maintenance windows came with the same protocol version.
-        if matches!(request.change, Change::Maintenance { .. } | Change::Feed { .. })
-            && cx.record().is_some_and(|record| !self.topology.supports_operations(&record))
-        {
-            let old = self.versions.outdated_members(cx, Capability::Operations.since());
-            return cx.respond_admin(from, AdminReply::NotChanged(NotChanged::OldMembers(old)));
         }
         self.proposer().request_change(cx, from, request);
     }

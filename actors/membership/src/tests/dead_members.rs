@@ -6,7 +6,6 @@ use crate::{MemberConfig, RemoveAfter};
 use anser_machine::{Effect, Event, Fact};
 use anser_model::ring::{DiskUsage, Guard, MemberState, MoveProgress, Record};
 use anser_model::{ClusterId, DirectoryId, NodeId, RingVersion};
-use anser_proto::Version;
 use anser_proto::quorum::gossip::{Gossip, PeerState};
 use anser_proto::quorum::sync::MemberCondition;
 use anser_proto::risk::RiskReport;
@@ -25,13 +24,11 @@ struct Driver {
 }
 
 impl Driver {
-    fn new(mut record: Record, remove_after: RemoveAfter, cluster_version: Version) -> Driver {
+    fn new(mut record: Record, remove_after: RemoveAfter) -> Driver {
         let members = record.roster.len();
         record.voters = vec![member(0)];
         let replace_after_ms = Some(REPLACE_AFTER_MS);
-        let protocol = cluster_version;
-        let config =
-            MemberConfig { replace_after_ms, remove_after, protocol, cluster_version, ..config(0, 1) };
+        let config = MemberConfig { replace_after_ms, remove_after, ..config(0, 1) };
         Driver {
             node: SingleNode::configured(config).join(members, Some(&record)),
             guards: Vec::new(),
@@ -82,7 +79,7 @@ fn dead() -> NodeId {
 }
 
 /// The ring after member 4 was replaced `age_ms` ago, or at an unknown time, and its replicas have moved.
-fn healed(genesis: &Record, age_ms: Option<u64>) -> Record {
+fn moved(genesis: &Record, age_ms: Option<u64>) -> Record {
     let mut record = genesis.with_transitions(&[(dead(), MemberState::Replaced)]).unwrap();
     if let Some(age_ms) = age_ms {
         record.set_replacement_times(WALL_MS - age_ms);
@@ -93,26 +90,27 @@ fn healed(genesis: &Record, age_ms: Option<u64>) -> Record {
     record
 }
 
-#[test]
-fn time_of_replacement_is_recorded() {
-    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FIVE);
-    let record = driver.proposal_within(30).unwrap();
-    assert_eq!(record.replaced_members().collect::<Vec<_>>(), [dead()]);
-    assert_eq!(record.replaced_at_ms.get(&dead()).copied(), Some(driver.node.now().wall_ms));
+/// Like [`moved`], once the other members have confirmed that member 4 has no last copy.
+fn healed(genesis: &Record, age_ms: Option<u64>) -> Record {
+    let mut record = moved(genesis, age_ms);
+    while let Some(next) = record.with_confirmations(|node| *node == dead(), |_| true) {
+        record = next;
+    }
+    record
 }
 
 #[test]
-fn replaced_member_is_excluded_only_once_every_member_can_read_that() {
-    for (version, is_excluded) in [(Version::FIVE, false), (Version::SIX, true)] {
-        let record = Driver::new(genesis(5), RemoveAfter::Off, version).proposal_within(30).unwrap();
-        assert_eq!(record.is_excluded(&dead()), is_excluded, "protocol {version}");
-        assert_eq!(record.confirmations.is_empty(), !is_excluded, "protocol {version}");
-    }
+fn replacement_is_recorded_with_its_time_and_an_exclusion() {
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off);
+    let record = driver.proposal_within(30).unwrap();
+    assert_eq!(record.replaced_members().collect::<Vec<_>>(), [dead()]);
+    assert_eq!(record.replaced_at_ms.get(&dead()).copied(), Some(driver.node.now().wall_ms));
+    assert!(record.is_excluded(&dead()));
 }
 
 #[test]
 fn moves_wait_briefly_for_the_confirmations_of_an_exclusion() {
-    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::SIX);
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off);
     let replaced = driver.proposal_within(30).unwrap();
     driver.adopt(replaced);
     assert_eq!(driver.proposal_within(4), None);
@@ -120,22 +118,10 @@ fn moves_wait_briefly_for_the_confirmations_of_an_exclusion() {
 }
 
 #[test]
-fn before_protocol_6_any_other_silent_member_holds_a_removal() {
-    let record = healed(&genesis(6), Some(100 * HOUR_MS));
-    let mut record = record.with_transitions(&[(member(5).node, MemberState::Replaced)]).unwrap();
-    while let Some(next) = record.advance_moves(|_| MoveProgress::Complete, |_| true, |_| true) {
-        record = next;
-    }
-    let mut driver = Driver::new(record, RemoveAfter::Ms(20_000), Version::FIVE);
-    assert_eq!(driver.proposal_within(60), None);
-    assert_eq!(driver.held_removals, 2);
-}
-
-#[test]
 fn removal_waits_for_each_directory_to_confirm_the_version_that_asked() {
-    // The member was replaced before the upgrade.
-    let record = healed(&genesis(5), Some(100 * HOUR_MS));
-    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS), Version::SIX);
+    // The member was replaced by release 0.5.0, which asked for no confirmations.
+    let record = moved(&genesis(5), Some(100 * HOUR_MS));
+    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS));
     let excluding = driver.proposal_within(5).unwrap();
     assert!(excluding.is_excluded(&dead()));
     let asked_at = excluding.ring_version;
@@ -160,14 +146,14 @@ fn removal_waits_for_each_directory_to_confirm_the_version_that_asked() {
 #[test]
 fn removal_counts_from_the_recorded_replacement() {
     let record = healed(&genesis(5), Some(HOUR_MS - 40_000));
-    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS), Version::FIVE);
+    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS));
     assert!(!driver.removes_within(38));
     assert!(driver.removes_within(2));
 }
 
 #[test]
 fn wall_clock_alone_removes_nobody() {
-    let mut driver = Driver::new(genesis(5), RemoveAfter::Ms(HOUR_MS), Version::FIVE);
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Ms(HOUR_MS));
     // The member has been dead for long, but this process has only just seen it replaced.
     assert!(driver.proposal_within(30).is_some());
     driver.adopt(healed(&genesis(5), Some(100 * HOUR_MS)));
@@ -178,7 +164,7 @@ fn wall_clock_alone_removes_nobody() {
 #[test]
 fn replacement_in_skipped_records_restarts_the_delay() {
     let mut record = healed(&genesis(5), Some(0));
-    let mut driver = Driver::new(record.clone(), RemoveAfter::Ms(40_000), Version::FIVE);
+    let mut driver = Driver::new(record.clone(), RemoveAfter::Ms(40_000));
     assert!(!driver.removes_within(30));
     // The member returned and was replaced again while this node was cut off.
     record.ring_version.0 += 10;
@@ -190,7 +176,7 @@ fn replacement_in_skipped_records_restarts_the_delay() {
 
 #[test]
 fn member_without_a_recorded_time_is_removed_by_the_monotonic_clock() {
-    let mut driver = Driver::new(healed(&genesis(5), None), RemoveAfter::Ms(40_000), Version::FIVE);
+    let mut driver = Driver::new(healed(&genesis(5), None), RemoveAfter::Ms(40_000));
     assert!(!driver.removes_within(39));
     assert!(driver.removes_within(15));
 }
@@ -199,7 +185,7 @@ fn member_without_a_recorded_time_is_removed_by_the_monotonic_clock() {
 fn member_that_dies_while_it_leaves_is_removed_after_the_same_delay() {
     let mut record = healed(&genesis(5), None);
     record.roster.iter_mut().find(|entry| entry.member.node == dead()).unwrap().state = MemberState::Leaving;
-    let mut driver = Driver::new(record, RemoveAfter::Ms(40_000), Version::FIVE);
+    let mut driver = Driver::new(record, RemoveAfter::Ms(40_000));
     assert!(!driver.removes_within(39));
     assert!(driver.removes_within(15));
 }
@@ -207,7 +193,7 @@ fn member_that_dies_while_it_leaves_is_removed_after_the_same_delay() {
 #[test]
 fn member_that_returns_at_the_last_moment_is_reinstated() {
     let record = healed(&genesis(5), Some(100 * HOUR_MS));
-    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS), Version::FIVE);
+    let mut driver = Driver::new(record, RemoveAfter::Ms(HOUR_MS));
     assert!(!driver.removes_within(9));
     driver.node.receive(4, Gossip::PushPullReply { rumours: vec![rumour(4, 9, PeerState::Alive)] });
     let record = driver.proposal_within(1).unwrap();
@@ -228,14 +214,14 @@ fn only_new_clusters_remove_members_by_default() {
     ];
     for (cluster, setting, hours, removes) in table {
         let record = healed(&genesis_of(cluster, "tests", 5), Some(hours * HOUR_MS));
-        let mut driver = Driver::new(record, setting, Version::FIVE);
+        let mut driver = Driver::new(record, setting);
         assert_eq!(driver.removes_within(30), removes, "{cluster} {setting:?} after {hours} hours");
     }
 }
 
 #[test]
 fn full_disk_of_a_survivor_holds_the_replacement_back_until_it_has_space() {
-    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FIVE);
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off);
     let full = Arc::new(MemberCondition { is_disk_full: true, ..MemberCondition::default() });
     driver.node.event(Event::Fact(Fact::ConditionsChanged(Arc::new([(member(2).node, full)].into()))));
     assert_eq!(driver.proposal_within(30), None);
@@ -253,7 +239,7 @@ fn reported_disk_space_holds_the_replacement_back_until_the_replicas_fit() {
             (0..4).map(|n| (member(n).node, Arc::clone(&report))).collect(),
         )))
     };
-    let mut driver = Driver::new(genesis(5), RemoveAfter::Off, Version::FIVE);
+    let mut driver = Driver::new(genesis(5), RemoveAfter::Off);
     driver.node.event(reports(100_000));
     assert_eq!(driver.proposal_within(30), None);
     assert_eq!(driver.guards, [Guard::DiskSpace]);
@@ -263,10 +249,10 @@ fn reported_disk_space_holds_the_replacement_back_until_the_replicas_fit() {
 
 #[test]
 fn stalled_replacement_does_not_hold_back_the_next() {
-    let mut driver = Driver::new(genesis(6), RemoveAfter::Off, Version::FIVE);
+    let mut driver = Driver::new(genesis(6), RemoveAfter::Off);
     let replaced = driver.proposal_within(30).unwrap();
     driver.adopt(replaced);
-    let moving = Record { voters: vec![member(0)], ..driver.proposal_within(1).unwrap() };
+    let moving = Record { voters: vec![member(0)], ..driver.proposal_within(6).unwrap() };
     driver.adopt(moving.clone());
     assert!(driver.proposal_within(20).is_none());
     assert_eq!(driver.guards, [Guard::OtherReplacements]);

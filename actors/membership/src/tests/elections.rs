@@ -3,10 +3,10 @@
 use super::harness::{Cluster, address, config, genesis, member};
 use anser_model::KeyspaceName;
 use anser_model::ring::{
-    Change, ClusterSpec, DcName, MemberChange, MemberChanges, NodeName, Properties, Record, VoteStatus,
+    Change, ClusterSpec, DcName, MemberChange, MemberChanges, NodeName, Properties, Record,
 };
+use anser_proto::Body;
 use anser_proto::admin::AdminRequest;
-use anser_proto::{Body, Version};
 
 /// `nodes` running nodes, of which the first `members` form a cluster.
 fn cluster(members: usize, nodes: usize, seed: u64) -> Cluster {
@@ -87,7 +87,7 @@ fn a_member_that_missed_an_election_gets_its_vote_in_an_idle_cluster() {
 /// The data centre of each node of [`three_sites`].
 const SITES: [&str; 6] = ["dc1", "dc1", "dc1", "dc2", "dc2", "dc3"];
 
-fn three_sites(seed: u64, protocol: Version) -> Cluster {
+fn three_sites(seed: u64) -> Cluster {
     let Record { cluster: id, cluster_name, mut roster, partitions, .. } = genesis(SITES.len());
     for (n, dc) in SITES.into_iter().enumerate() {
         let entry = roster.iter_mut().find(|entry| entry.member == member(n)).unwrap();
@@ -102,10 +102,7 @@ fn three_sites(seed: u64, protocol: Version) -> Cluster {
         let request = AdminRequest::InitCluster { record: record.encode(), addresses };
         cluster.ask(member(at).node, Body::Admin(request));
     }
-    // Without handshakes, the cluster stays at the oldest protocol version.
-    if protocol == Version::NEWEST {
-        cluster.meet();
-    }
+    cluster.meet();
     cluster.run_ms(15_000);
     assert_eq!(votes_by_site(&cluster), [2, 2, 1], "the first record depended on dc1");
     cluster
@@ -116,8 +113,8 @@ fn votes_by_site(cluster: &Cluster) -> [usize; 3] {
 }
 
 /// Three sites, whose ring has changed while `dc2` was down. It is still down.
-fn after_failover(seed: u64, protocol: Version) -> Cluster {
-    let mut cluster = three_sites(seed, protocol);
+fn after_failover(seed: u64) -> Cluster {
+    let mut cluster = three_sites(seed);
     (3..5).for_each(|n| cluster.stop(member(n).node));
     cluster.run_ms(8000);
     assert_eq!(votes_by_site(&cluster), [2, 2, 1], "an outage alone moves no vote");
@@ -131,7 +128,7 @@ fn after_failover(seed: u64, protocol: Version) -> Cluster {
 #[test]
 fn votes_return_to_a_site_in_one_ring_change() {
     for seed in 0..3 {
-        let mut cluster = after_failover(seed, Version::NEWEST);
+        let mut cluster = after_failover(seed);
         let records = cluster.decided.len();
         (3..5).for_each(|n| cluster.restart(n));
         assert!(cluster.run_until(15_000, |cluster| votes_by_site(cluster) == [2, 2, 1]), "seed {seed}");
@@ -143,7 +140,7 @@ fn votes_return_to_a_site_in_one_ring_change() {
 
 #[test]
 fn site_that_keeps_restarting_regains_no_vote() {
-    let mut cluster = after_failover(1, Version::NEWEST);
+    let mut cluster = after_failover(1);
     for _ in 0..12 {
         (3..5).for_each(|n| cluster.restart(n));
         cluster.run_ms(2000);
@@ -153,7 +150,7 @@ fn site_that_keeps_restarting_regains_no_vote() {
 
 #[test]
 fn votes_return_although_the_first_voter_calls_no_election() {
-    let mut cluster = after_failover(1, Version::NEWEST);
+    let mut cluster = after_failover(1);
     (3..5).for_each(|n| cluster.restart(n));
     // The first voter never counts as dead, and never completes its wait.
     let first = voters(&cluster).into_iter().min_by_key(|n| member(*n)).unwrap();
@@ -165,29 +162,11 @@ fn votes_return_although_the_first_voter_calls_no_election() {
 }
 
 #[test]
-fn votes_return_in_a_record_that_older_voters_read_and_keep() {
-    let mut cluster = after_failover(1, Version::OLDEST);
-    let before = cluster.decided.values().next_back().unwrap().encode();
-    (3..5).for_each(|n| cluster.restart(n));
-    assert!(cluster.run_until(15_000, |cluster| votes_by_site(cluster) == [2, 2, 1]));
-    assert!(cluster.hosts.values().all(|host| host.protocol == Version::OLDEST));
-    let elected = cluster.decided.values().next_back().unwrap();
-    assert!(elected.events.is_empty());
-    assert_eq!(elected.encode().first(), before.first(), "the format is unchanged");
-
-    // These are the two elections of 0.5.0.
-    assert_eq!(elected.with_more_voters(|_| VoteStatus::Eligible), None);
-    let mut changed = Record::clone(elected);
-    changed.elect_voters(&elected.voters, |_| VoteStatus::Eligible);
-    assert_eq!(changed.voters, elected.voters);
-}
-
-#[test]
 fn ring_changes_after_a_second_outage_around_the_election() {
     for site in [3..5, 5..6] {
         // The site fails shortly before the election, or else when only its proposer knows the result.
         for delay_ms in [4000, 4500, 5000, 15_000] {
-            let mut cluster = after_failover(delay_ms, Version::NEWEST);
+            let mut cluster = after_failover(delay_ms);
             (3..5).for_each(|n| cluster.restart(n));
             cluster.run_until(delay_ms, |cluster| votes_by_site(cluster) == [2, 2, 1]);
             site.clone().for_each(|n| cluster.stop(member(n).node));

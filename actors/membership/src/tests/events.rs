@@ -4,15 +4,7 @@ use super::harness::{Cluster, WALL_MS};
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, ChangeId, Properties, Record};
 use anser_proto::access::Sender;
-use anser_proto::admin::{AdminReply, NotChanged};
 use anser_proto::{Body, Refusal, Tick};
-
-fn upgraded() -> Cluster {
-    let mut cluster = Cluster::initialized(3, 1);
-    cluster.meet();
-    cluster.run_ms(200);
-    cluster
-}
 
 /// The operator `ann` requests a change, and half a second passes.
 fn request(cluster: &mut Cluster, id: u64, change: Change) {
@@ -28,7 +20,7 @@ fn newest(cluster: &Cluster) -> &Record {
 
 #[test]
 fn events_name_the_operator_or_the_cause_and_omit_routine_steps() {
-    let mut cluster = upgraded();
+    let mut cluster = Cluster::initialized(3, 1);
     request(&mut cluster, 7, Change::Maintenance { duration_ms: 5000 });
     cluster.run_ms(7000);
     let events = &newest(&cluster).events;
@@ -38,30 +30,16 @@ fn events_name_the_operator_or_the_cause_and_omit_routine_steps() {
 }
 
 #[test]
-fn events_and_maintenance_wait_for_the_upgrade() {
+fn feed_is_recorded() {
     let mut cluster = Cluster::initialized(3, 1);
-    let name = KeyspaceName::new("logs").unwrap();
-    request(&mut cluster, 7, Change::CreateKeyspace { name, properties: Properties::default() });
-    request(&mut cluster, 8, Change::Maintenance { duration_ms: 5000 });
-    assert!(matches!(cluster.answer(8), Some(AdminReply::NotChanged(NotChanged::OldMembers(_)))));
-    assert_eq!(newest(&cluster).encode()[0], 2);
-}
-
-#[test]
-fn feeds_wait_for_the_upgrade() {
-    let change = Change::Feed { name: KeyspaceName::default(), retention_ms: 5000 };
-    let mut cluster = Cluster::initialized(3, 1);
-    request(&mut cluster, 7, change.clone());
-    assert!(matches!(cluster.answer(7), Some(AdminReply::NotChanged(NotChanged::OldMembers(_)))));
-    let mut cluster = upgraded();
-    request(&mut cluster, 7, change);
+    request(&mut cluster, 7, Change::Feed { name: KeyspaceName::default(), retention_ms: 5000 });
     assert_eq!(newest(&cluster).feeds.len(), 1);
 }
 
 #[test]
 fn maintenance_lasts_its_time_despite_restarts_and_wrong_clocks() {
     for clock_ms in [0, 86_400_000, -86_400_000] {
-        let mut cluster = upgraded();
+        let mut cluster = Cluster::initialized(3, 1);
         request(&mut cluster, 7, Change::Maintenance { duration_ms: 60_000 });
         cluster.run_ms(30_000);
         for n in 0..3 {
@@ -76,9 +54,8 @@ fn maintenance_lasts_its_time_despite_restarts_and_wrong_clocks() {
 }
 
 #[test]
-fn change_right_after_the_initialization_waits_for_its_event() {
-    let mut cluster = Cluster::new(3, 1);
-    cluster.run_ms(50);
+fn change_right_after_the_initialization_waits_for_the_cluster_version() {
+    let mut cluster = Cluster::new(3, 1).at_oldest_version();
     (0..3).for_each(|n| cluster.initialize(n, 3));
     cluster.run_ms(1500);
     let name = KeyspaceName::new("logs").unwrap();

@@ -85,7 +85,7 @@ pub fn config(n: usize, seed: u64) -> MemberConfig {
         replace_after_ms: None,
         remove_after: crate::RemoveAfter::Off,
         protocol: Version::NEWEST,
-        cluster_version: Version::OLDEST,
+        cluster_version: Version::NEWEST,
         quarantined: Vec::new(),
     }
 }
@@ -213,7 +213,7 @@ impl Cluster {
                 ring: None,
                 records: 0,
                 trust: None,
-                protocol: Version::OLDEST,
+                protocol: Version::NEWEST,
                 clock_ms: 0,
                 disk_us: DISK_US,
                 clocks: Arc::default(),

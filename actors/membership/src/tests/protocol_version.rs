@@ -1,15 +1,35 @@
 //! Negotiation of the cluster protocol version.
 
-use super::harness::{Cluster, genesis, member};
+use super::harness::{Cluster, config, genesis, member};
 use super::single_node::{SingleNode, rumour, sent_gossip};
 use super::steps::RING;
-use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback};
+use crate::MemberConfig;
+use anser_machine::{DiskRequest, Effect, Event, Fact, Feedback, SlotName};
 use anser_model::ring::MemberState;
 use anser_proto::Version;
 use anser_proto::quorum::gossip::{Gossip, PeerState};
 
 pub(super) fn handshake(alone: &mut SingleNode, n: usize, version: Version) -> Vec<Effect> {
     alone.event(Event::Fact(Fact::PeerProtocol { node: member(n).node, version }))
+}
+
+/// Like [`SingleNode::active`], with a data directory that no cluster has upgraded.
+pub(super) fn at_oldest_version(members: usize) -> SingleNode {
+    let config = MemberConfig { cluster_version: Version::OLDEST, ..config(0, 1) };
+    let record = (members > 0).then(|| genesis(members));
+    SingleNode::configured(config).join(members, record.as_ref())
+}
+
+impl Cluster {
+    /// Restarts all nodes with data directories that no cluster has upgraded.
+    pub fn at_oldest_version(mut self) -> Cluster {
+        for n in 0..self.ids.len() {
+            self.host(n).protocol = Version::OLDEST;
+            self.restart(n);
+        }
+        self.run_ms(3000);
+        self
+    }
 }
 
 /// The version that the node saves.
@@ -30,32 +50,32 @@ fn published_version(effects: &[Effect]) -> Option<Version> {
 
 #[test]
 fn version_is_published_once_all_members_support_it_and_it_is_durable() {
-    let mut alone = SingleNode::active(3);
-    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::SIX)), None);
-    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::FIVE)), None);
+    let mut alone = at_oldest_version(3);
+    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::SEVEN)), None);
+    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::SIX)), None);
     // The version of a non-member does not count.
-    assert_eq!(saved_version(&handshake(&mut alone, 7, Version::SIX)), None);
-    let effects = handshake(&mut alone, 2, Version::SIX);
-    assert_eq!((saved_version(&effects), published_version(&effects)), (Some(Version::SIX), None));
-    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::SIX)), None, "it is saved once");
-    assert_eq!(published_version(&alone.own(Feedback::FormatUpgraded(Version::SIX))), Some(Version::SIX));
+    assert_eq!(saved_version(&handshake(&mut alone, 7, Version::SEVEN)), None);
+    let effects = handshake(&mut alone, 2, Version::SEVEN);
+    assert_eq!((saved_version(&effects), published_version(&effects)), (Some(Version::SEVEN), None));
+    assert_eq!(saved_version(&handshake(&mut alone, 1, Version::SEVEN)), None, "it is saved once");
+    assert_eq!(published_version(&alone.own(Feedback::FormatUpgraded(Version::SEVEN))), Some(Version::SEVEN));
     // A later downgrade of a member changes nothing.
-    let effects = handshake(&mut alone, 1, Version::FIVE);
+    let effects = handshake(&mut alone, 1, Version::SIX);
     assert_eq!((saved_version(&effects), published_version(&effects)), (None, None));
 }
 
 #[test]
 fn downgraded_member_counts_as_outdated() {
-    let mut alone = SingleNode::active(3);
+    let mut alone = at_oldest_version(3);
+    handshake(&mut alone, 1, Version::SEVEN);
     handshake(&mut alone, 1, Version::SIX);
-    handshake(&mut alone, 1, Version::FIVE);
-    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::SIX)), None);
+    assert_eq!(saved_version(&handshake(&mut alone, 2, Version::SEVEN)), None);
 }
 
 #[test]
 fn failed_save_is_retried_after_a_minute() {
-    let mut alone = SingleNode::active(1);
-    alone.own(Feedback::FormatUpgraded(Version::FIVE));
+    let mut alone = at_oldest_version(1);
+    alone.own(Feedback::FormatUpgraded(Version::SIX));
     assert_eq!(saved_version(&alone.run_ms(59_000)), None);
     assert_eq!(saved_version(&alone.run_ms(2_000)), Some(Version::NEWEST));
     assert_eq!(
@@ -66,54 +86,63 @@ fn failed_save_is_retried_after_a_minute() {
 
 #[test]
 fn members_report_the_cluster_version_to_each_other() {
-    let mut alone = SingleNode::active(3);
-    let effects = handshake(&mut alone, 1, Version::SIX);
+    let mut alone = at_oldest_version(3);
+    let effects = handshake(&mut alone, 1, Version::SEVEN);
     assert!(
         sent_gossip(&effects)
             .iter()
             .any(|(to, _, gossip)| *to == member(1).node && *gossip == Gossip::QueryClock)
     );
     let compared = |cluster| Gossip::QueryClockReply { wall_ms: 5, cluster };
-    assert_eq!(saved_version(&alone.receive(1, compared(Version::FIVE))), None);
+    assert_eq!(saved_version(&alone.receive(1, compared(Version::SIX))), None);
     assert_eq!(
-        saved_version(&alone.receive(1, compared(Version::SIX))),
-        Some(Version::SIX),
+        saved_version(&alone.receive(1, compared(Version::SEVEN))),
+        Some(Version::SEVEN),
         "node 2 may be dead"
     );
-    alone.own(Feedback::FormatUpgraded(Version::SIX));
+    alone.own(Feedback::FormatUpgraded(Version::SEVEN));
     let answer = sent_gossip(&alone.receive(1, Gossip::QueryClock));
     assert!(
-        matches!(answer[..], [(_, _, Gossip::QueryClockReply { cluster: Version::SIX, .. })]),
+        matches!(answer[..], [(_, _, Gossip::QueryClockReply { cluster: Version::SEVEN, .. })]),
         "{answer:?}"
     );
 }
 
 #[test]
 fn report_received_before_the_first_record_counts_if_from_a_member() {
-    let mut alone = SingleNode::active(0);
+    let mut alone = at_oldest_version(0);
     for n in [1, 2, 7] {
         alone.receive(n, Gossip::PushPullReply { rumours: vec![rumour(n, 1, PeerState::Alive)] });
-        handshake(&mut alone, n, if n == 7 { Version::SIX } else { Version::FIVE });
+        handshake(&mut alone, n, if n == 7 { Version::SEVEN } else { Version::SIX });
     }
     let push = || Gossip::PushRing { records: vec![genesis(3).encode()] };
     let compared = |cluster| Gossip::QueryClockReply { wall_ms: 5, cluster };
-    alone.receive(7, compared(Version::SIX));
-    alone.receive(1, compared(Version::FIVE));
-    alone.receive(2, compared(Version::FIVE));
+    alone.receive(7, compared(Version::SEVEN));
+    alone.receive(1, compared(Version::SIX));
+    alone.receive(2, compared(Version::SIX));
     alone.receive(1, push());
     alone.receive(2, push());
     assert_eq!(saved_version(&alone.own(RING)), None, "node 7 is not a member");
-    let mut alone = SingleNode::active(0);
-    handshake(&mut alone, 1, Version::SIX);
-    assert_eq!(saved_version(&alone.receive(1, compared(Version::SIX))), None);
-    alone.receive(1, push());
-    alone.receive(2, push());
-    assert_eq!(saved_version(&alone.own(RING)), Some(Version::SIX), "node 2 may be dead");
+}
+
+#[test]
+fn new_node_saves_the_cluster_version_ahead_of_its_first_record() {
+    let mut alone = at_oldest_version(0);
+    let push = || Gossip::PushRing { records: vec![genesis(2).encode()] };
+    handshake(&mut alone, 1, Version::NEWEST);
+    let report = Gossip::QueryClockReply { wall_ms: 5, cluster: Version::NEWEST };
+    assert_eq!(saved_version(&alone.receive(1, report)), None, "the peer may be in another cluster");
+    let saves = alone.receive(1, push()).into_iter().filter_map(|effect| match effect {
+        Effect::Disk(DiskRequest::UpgradeFormat(Version::NEWEST)) => Some("version"),
+        Effect::Disk(DiskRequest::Save { slot: SlotName::Ring, .. }) => Some("record"),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(saves), ["version", "record"]);
 }
 
 #[test]
 fn single_node_cluster_upgrades_by_itself() {
-    let mut cluster = Cluster::initialized(1, 1);
+    let mut cluster = Cluster::initialized(1, 1).at_oldest_version();
     let node = cluster.ids[0];
     assert_eq!(cluster.hosts[&node].protocol, Version::NEWEST);
     cluster.restart(0);
@@ -165,6 +194,9 @@ fn replaced_member_is_reinstated_once_it_is_alive() {
     record.roster.iter_mut().filter(|entry| entry.member == member(4)).for_each(|entry| {
         entry.state = MemberState::Replaced;
     });
+    while let Some(next) = record.with_confirmations(|node| *node == member(4).node, |_| true) {
+        record = next;
+    }
     let mut alone = SingleNode::replacing(100, record);
     assert!(!asks_for_votes(&mut alone, &[4], 0));
     assert!(asks_for_votes(&mut alone, &[], 5));

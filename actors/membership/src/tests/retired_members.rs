@@ -1,7 +1,7 @@
-//! A node without a record stays out of a cluster that may have a member of a release before 0.5.0.
+//! A node without a record stays out of a cluster that may have a member of a release before 0.6.0.
 
 use super::harness::{genesis, genesis_of, member};
-use super::protocol_version::handshake;
+use super::protocol_version::{at_oldest_version, handshake};
 use super::single_node::{SingleNode, sent_gossip};
 use super::steps::{PEERS, RING, init_request, replies};
 use anser_machine::{DiskRequest, Effect, Fact, SlotName};
@@ -41,12 +41,12 @@ fn unmarked_init() -> Body {
 }
 
 #[test]
-fn empty_node_neither_enters_nor_upgrades_a_cluster_below_protocol_5() {
-    let mut alone = SingleNode::active(0);
-    handshake(&mut alone, 1, Version::FIVE);
+fn empty_node_neither_enters_nor_upgrades_a_cluster_below_protocol_6() {
+    let mut alone = at_oldest_version(0);
+    handshake(&mut alone, 1, Version::SIX);
     assert!(!saves_ring(&alone.receive(1, push())), "the cluster's version is unknown");
     assert!(!holds_entry(&alone.receive(1, report(Version::ONE))), "a peer without a record is no cluster");
-    for (cluster, enters) in [(Version::THREE, false), (Version::FOUR, false), (Version::FIVE, true)] {
+    for (cluster, enters) in [(Version::THREE, false), (Version::FIVE, false), (Version::SIX, true)] {
         assert_eq!(reported(&mut alone), Version::ONE);
         let effects = alone.receive_at(1, RingVersion(1), report(cluster));
         assert_eq!(holds_entry(&effects), !enters, "cluster protocol {cluster}");
@@ -55,46 +55,62 @@ fn empty_node_neither_enters_nor_upgrades_a_cluster_below_protocol_5() {
 }
 
 #[test]
-fn record_from_a_node_of_this_release_needs_no_report() {
-    let mut alone = SingleNode::active(0);
+fn record_from_a_node_of_this_release_waits_for_its_report_too() {
+    let mut alone = at_oldest_version(0);
     handshake(&mut alone, 1, Version::NEWEST);
+    let effects = alone.receive(1, push());
+    assert!(!saves_ring(&effects));
+    assert!(sent_gossip(&effects).iter().any(|(.., gossip)| *gossip == Gossip::QueryClock));
+    alone.receive_at(1, RingVersion(1), report(Version::NEWEST));
     assert!(saves_ring(&alone.receive(1, push())));
 }
 
 #[test]
-fn wiped_member_at_protocol_3_gets_the_record_and_lowers_no_version() {
-    let mut alone = SingleNode::active(2);
-    handshake(&mut alone, 1, Version::FIVE);
+fn voter_that_lags_behind_the_cluster_version_does_not_keep_a_node_out() {
+    let mut alone = at_oldest_version(0);
+    let push = || Gossip::PushRing { records: vec![genesis(3).encode()] };
+    for (n, cluster) in [(1, Version::SIX), (2, Version::FIVE)] {
+        handshake(&mut alone, n, Version::SIX);
+        alone.receive_at(n, RingVersion(1), report(cluster));
+    }
+    assert!(!saves_ring(&alone.receive(1, push())), "the record needs two voters");
+    assert!(saves_ring(&alone.receive(2, push())));
+}
+
+#[test]
+fn wiped_member_at_protocol_5_gets_the_record_and_lowers_no_version() {
+    let mut alone = at_oldest_version(2);
+    handshake(&mut alone, 1, Version::SIX);
     let answer = sent_gossip(&alone.receive(1, Gossip::PullRing { have: RingVersion(0) }));
     assert!(answer.iter().any(|(.., gossip)| *gossip == push()));
-    assert!(!holds_entry(&alone.receive_at(1, RingVersion(1), report(Version::THREE))));
-    assert_eq!(reported(&mut alone), Version::FIVE);
+    assert!(!holds_entry(&alone.receive_at(1, RingVersion(1), report(Version::FIVE))));
+    assert_eq!(reported(&mut alone), Version::SIX);
 }
 
 #[test]
 fn genesis_of_an_older_command_is_saved_once_all_members_have_connected() {
-    let mut alone = SingleNode::active(0);
+    let mut alone = at_oldest_version(0);
     let effects = alone.ask(unmarked_init());
     assert!(!saves_ring(&effects));
     for n in [1, 2] {
         assert!(sent_gossip(&effects).iter().any(|(to, ..)| *to == member(n).node), "node {n} is dialled");
     }
     assert!(!saves_ring(&handshake(&mut alone, 1, Version::NEWEST)));
-    assert!(saves_ring(&handshake(&mut alone, 2, Version::FIVE)));
+    assert!(saves_ring(&handshake(&mut alone, 2, Version::SIX)));
     alone.own(RING);
     assert_eq!(replies(&alone.own(PEERS)), [Body::AdminReply(AdminReply::Initialized)]);
 }
 
 #[test]
 fn genesis_of_an_older_command_is_refused_if_a_member_cannot_connect() {
-    let mut alone = SingleNode::active(0);
-    handshake(&mut alone, 1, Version::FIVE);
+    let mut alone = at_oldest_version(0);
+    handshake(&mut alone, 1, Version::SIX);
     alone.ask(unmarked_init());
     assert_eq!(replies(&alone.ask(unmarked_init())), [Body::Refused(Refusal::Busy)], "one request waits");
     let effects = alone.run_ms(4000);
     assert_eq!(replies(&effects), [Body::AdminReply(AdminReply::BadGenesis)]);
     assert!(holds_entry(&effects));
     assert!(!saves_ring(&effects));
-    assert!(!saves_ring(&handshake(&mut alone, 2, Version::FIVE)), "the refusal is final");
+    assert!(!saves_ring(&handshake(&mut alone, 2, Version::SIX)), "the refusal is final");
     assert_eq!(reported(&mut alone), Version::ONE);
 }

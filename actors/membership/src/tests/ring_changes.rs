@@ -14,7 +14,7 @@ use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::{Body, Refusal, Tick, Version};
 use std::collections::BTreeSet;
 
-/// A cluster of `n` nodes that has negotiated the newest protocol version.
+/// A cluster of `n` nodes that have completed their handshakes.
 fn cluster(n: usize, seed: u64) -> Cluster {
     let mut cluster = Cluster::initialized(n, seed);
     cluster.meet();
@@ -24,7 +24,7 @@ fn cluster(n: usize, seed: u64) -> Cluster {
 
 /// A cluster of three, whose last member is down and was last seen at protocol `last_seen`.
 fn cluster_with_a_member_at(last_seen: Version) -> Cluster {
-    let mut cluster = Cluster::initialized(3, 1);
+    let mut cluster = Cluster::initialized(3, 1).at_oldest_version();
     let ids = cluster.ids.clone();
     cluster.stop(ids[2]);
     for (at, peer) in [(ids[0], ids[1]), (ids[1], ids[0])] {
@@ -260,9 +260,9 @@ fn operator_cannot_request_a_rejoin() {
 #[test]
 fn member_is_old_only_for_the_versions_that_it_lacks() {
     for (last_seen, request, is_old) in [
-        (Version::FIVE, ClientRequest::DescribeDifferences, false),
-        (Version::FIVE, ClientRequest::DescribeDifferencesFrom(Version::SIX), true),
-        (Version::SIX, ClientRequest::DescribeDifferencesFrom(Version::SIX), false),
+        (Version::SIX, ClientRequest::DescribeDifferences, false),
+        (Version::SIX, ClientRequest::DescribeDifferencesFrom(Version::SEVEN), true),
+        (Version::SEVEN, ClientRequest::DescribeDifferencesFrom(Version::SEVEN), false),
     ] {
         let mut cluster = cluster_with_a_member_at(last_seen);
         cluster.ask(cluster.ids[0], Body::Client(request.clone()));
@@ -278,7 +278,7 @@ fn member_is_old_only_for_the_versions_that_it_lacks() {
 fn access_is_restored_during_an_upgrade() {
     let [operator, name] = ["alice", "web"].map(|name| CertificateName::new(name).unwrap());
     let change = AccessChange { operator, name, action: AccessAction::Restore(Rights::Revoked) };
-    let mut cluster = cluster_with_a_member_at(Version::FIVE);
+    let mut cluster = cluster_with_a_member_at(Version::SIX);
     cluster.request_change(0, 7, Change::Access(Box::new(change)));
     cluster.run_ms(1000);
     assert_eq!(cluster.answer(7).cloned(), changed(2));

@@ -22,7 +22,7 @@ fn report(cluster: Version) -> Body {
 
 fn connect_and_report(call: &mut RollCall, peer: usize) {
     call.on_connected(member(peer).node);
-    call.on_message(member(peer).node, SAVED, &report(Version::FOUR));
+    call.on_message(member(peer).node, SAVED, &report(Version::FIVE));
 }
 
 #[test]
@@ -41,9 +41,9 @@ fn member_counts_only_while_it_is_connected() {
 fn member_counts_only_once_it_has_shown_no_newer_record() {
     let refusal = || Body::Refused(Refusal::NotServing);
     for (peer, ring_version, body, counts) in [
-        ("has the same record", SAVED, report(Version::FOUR), true),
-        ("may know further members", NEWER, report(Version::FOUR), false),
-        ("has seen the further members", NEWER, report(Version::FIVE), true),
+        ("has the same record", SAVED, report(Version::FIVE), true),
+        ("may know further members", NEWER, report(Version::FIVE), false),
+        ("has seen the further members", NEWER, report(Version::SIX), true),
         ("is empty", NO_RECORD, report(Version::ONE), true),
         ("waits with the same record", SAVED, refusal(), true),
         ("waits with a newer record", NEWER, refusal(), false),
@@ -62,7 +62,7 @@ fn member_counts_only_once_it_has_shown_no_newer_record() {
 fn member_stops_counting_when_it_learns_a_newer_record() {
     let mut call = roll_call(3, false);
     connect_and_report(&mut call, 1);
-    call.on_message(member(1).node, NEWER, &report(Version::FOUR));
+    call.on_message(member(1).node, NEWER, &report(Version::FIVE));
     connect_and_report(&mut call, 2);
     assert_eq!(call.missing(), ["n1"]);
 }
@@ -82,13 +82,13 @@ fn removed_node_waits_for_the_peers_that_would_still_believe_it() {
 }
 
 #[test]
-fn only_a_member_at_cluster_protocol_5_vouches_for_those_that_are_down() {
+fn only_a_member_at_cluster_protocol_6_vouches_for_those_that_are_down() {
     let mut call = roll_call(3, false);
     call.on_message(member(1).node, SAVED, &report(Version::THREE));
-    call.on_message(member(1).node, SAVED, &report(Version::FOUR));
-    call.on_message(member(7).node, SAVED, &report(Version::SIX));
-    assert_eq!(call.missing().len(), 2);
     call.on_message(member(1).node, SAVED, &report(Version::FIVE));
+    call.on_message(member(7).node, SAVED, &report(Version::SEVEN));
+    assert_eq!(call.missing().len(), 2);
+    call.on_message(member(1).node, SAVED, &report(Version::SIX));
     assert!(call.missing().is_empty());
 }
 

@@ -6,7 +6,7 @@ use anser_model::NodeId;
 use anser_proto::OpId;
 use anser_proto::quorum::gossip::Gossip;
 
-fn upgraded(seed: u64) -> Cluster {
+fn connected(seed: u64) -> Cluster {
     let mut cluster = Cluster::initialized(3, seed);
     cluster.meet();
     cluster.run_ms(1000);
@@ -28,7 +28,7 @@ fn informed(cluster: &Cluster) -> usize {
 
 /// A cluster whose node 0 has stuttered for four seconds.
 fn stuttering(seed: u64) -> Cluster {
-    let mut cluster = upgraded(seed);
+    let mut cluster = connected(seed);
     (0..16).for_each(|_| cycle(&mut cluster, 200, 50));
     assert_eq!(informed(&cluster), 3, "seed {seed}");
     cluster
@@ -58,7 +58,7 @@ fn all_nodes_know_of_a_stutter_until_it_has_ended() {
 #[test]
 fn rare_or_short_pauses_are_no_stutter() {
     for (paused_ms, running_ms) in [(5000, 3000), (100, 150), (35, 5)] {
-        let mut cluster = upgraded(1);
+        let mut cluster = connected(1);
         for _ in 0..20_000 / (paused_ms + running_ms) {
             cycle(&mut cluster, paused_ms, running_ms);
             assert_eq!(informed(&cluster), 0, "pauses of {paused_ms} ms");
@@ -68,7 +68,7 @@ fn rare_or_short_pauses_are_no_stutter() {
 
 #[test]
 fn two_long_pauses_are_no_stutter() {
-    let mut cluster = upgraded(1);
+    let mut cluster = connected(1);
     cycle(&mut cluster, 2000, 50);
     cycle(&mut cluster, 2000, 2000);
     assert_eq!(informed(&cluster), 0);
@@ -85,7 +85,7 @@ fn restarted_actor_withdraws_the_fact_of_its_predecessor() {
 
 #[test]
 fn only_members_report_and_for_a_bounded_time() {
-    let mut cluster = upgraded(1);
+    let mut cluster = connected(1);
     report(&mut cluster, member(7).node, 6000);
     assert!(cluster.host(1).stuttering.is_empty());
     report(&mut cluster, member(0).node, u64::MAX);

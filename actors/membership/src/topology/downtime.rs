@@ -16,8 +16,8 @@ use anser_model::ring::{
     DcName, DiskUsage, HealingPlan, HeldHealing, HeldRemoval, Liveness, MemberState, Record, RosterEntry,
 };
 use anser_model::{NodeId, RingVersion};
+use anser_proto::Tick;
 use anser_proto::risk::ComingRemoval;
-use anser_proto::{Capability, Tick, Version};
 
 /// A member that has been dead for this long, or for `replace_after` if that is shorter, is *gone*: a node
 /// that joins takes its place. A reboot is usually over by then.
@@ -44,8 +44,6 @@ pub(super) struct Downtime {
     held: Arc<[HeldHealing]>,
     /// The published members that are due for removal, but may have the last copy of a write.
     held_removals: Arc<[HeldRemoval]>,
-    /// Whether every member is known to support [`Capability::Confirmations`].
-    supports_confirmations: bool,
     /// The time at which the next member becomes overdue or expires, or its replacement stalls.
     next_deadline: Option<Tick>,
 }
@@ -94,19 +92,6 @@ impl Downtime {
         }
     }
 
-    pub fn on_cluster_version(&mut self, version: Version) {
-        if !self.supports_confirmations && version.supports(Capability::Confirmations) {
-            self.supports_confirmations = true;
-            self.reviewed = None;
-        }
-    }
-
-    /// Whether the successor of `base` has exclusions and confirmations. If `base` has any, another node has
-    /// already seen that every member supports them.
-    pub fn tracks_confirmations(&self, base: &Record) -> bool {
-        self.supports_confirmations || !base.confirmations.is_empty()
-    }
-
     /// Follows the record, the peers and the time, and publishes the members that a guard holds back.
     pub fn review(&mut self, cx: &mut Context, peers: &PeerTable) {
         let Some(record) = cx.record() else { return };
@@ -131,8 +116,7 @@ impl Downtime {
         let plan = self.plan(cx, peers, &record);
         let is_silent = |node: &NodeId| !peers.is_up(node);
         let removable = record.removable_members(|node| inputs.expired.contains(node), is_silent);
-        let has_exclusion =
-            self.tracks_confirmations(&record) && !record.members_to_exclude(is_silent).is_empty();
+        let has_exclusion = !record.members_to_exclude(is_silent).is_empty();
         self.has_change = !plan.transitions.is_empty() || !removable.is_empty() || has_exclusion;
         let held_removals: Vec<HeldRemoval> =
             inputs.expired.iter().filter_map(|node| record.held_removal(node, is_silent)).collect();

@@ -40,10 +40,7 @@ pub(super) fn of_damage(shard: &Shard, extent: &DamageExtent, keys: &KeySet) -> 
         false if shard.engine.highest_lsn(tree) != Lsn::NONE => true,
         false => extent.table.is_index_lost || shard.merkle_tree(tree).is_some(),
     };
-    let parts: Vec<LostKeys> = match shard.recovers_by_key {
-        true => spans.flat_map(|span| by_tree(ring, span, keys, is_affected)).collect(),
-        false => by_replication(ring, spans)?,
-    };
+    let parts: Vec<LostKeys> = spans.flat_map(|span| by_tree(ring, span, keys, is_affected)).collect();
     (!parts.is_empty()).then_some(parts)
 }
 
@@ -65,17 +62,6 @@ pub(super) fn by_tree(
         parts.push(LostKeys { span: whole, keys: KeySet::none() });
     }
     parts
-}
-
-/// The holes of protocol 5, which are whole ranges. None may lie in a sole replica, since release 0.5.0 would
-/// count it as filled.
-fn by_replication(ring: &ShardAssignment, spans: impl Iterator<Item = KeySpan>) -> Option<Vec<LostKeys>> {
-    let boundaries = ring.replication_boundaries();
-    let spans: Vec<KeySpan> = spans.flat_map(|keys| span::split(keys, &boundaries)).collect();
-    if spans.iter().any(|keys| ring.has_sole_replica_in(keys)) {
-        return None;
-    }
-    Some(spans.into_iter().map(|span| LostKeys { span, keys: KeySet::all() }).collect())
 }
 
 /// Joins the adjacent parts of each tree, and scattered ones too if they are many together with the shard's

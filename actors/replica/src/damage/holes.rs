@@ -15,7 +15,7 @@ use anser_storage::DamageExtent;
 
 /// An SSTable with more bad blocks counts as lost entirely, which bounds the status slot.
 const BAD_BLOCKS_MAX: usize = 256;
-/// From protocol 6, that applies only to a shard with this many bad blocks, which are sixteen full volumes.
+/// That applies only to a shard with this many bad blocks, which are sixteen full volumes.
 const SHARD_BAD_BLOCKS_MAX: usize = 1 << 18;
 
 /// A damaged part, and the keys that it had within its extent.
@@ -32,8 +32,7 @@ pub(crate) fn on_corruption(shard: &mut Shard, damage: &[Damage], out: &mut Outb
     let mut parts = Vec::new();
     for damage in damage {
         let Some(extent) = shard.engine.extent_of(damage) else { continue };
-        let searched_range = if shard.recovers_by_key { extent.keys.clone() } else { None };
-        match searched_range {
+        match extent.keys.clone() {
             _ if shard.status.holes.includes(&extent.table) => {}
             Some(_) if extents::of_damage(shard, &extent, &KeySet::all()).is_none() => is_recorded = false,
             Some(range) => shard.bad_blocks.add(damage, range),
@@ -77,7 +76,7 @@ pub(crate) fn open(shard: &mut Shard, parts: Vec<LostPart>, out: &mut Outbox) ->
             continue;
         }
         let known = shard.status.holes.damage_of(extent.table.id);
-        let is_limited = !shard.recovers_by_key || bad_blocks >= SHARD_BAD_BLOCKS_MAX;
+        let is_limited = bad_blocks >= SHARD_BAD_BLOCKS_MAX;
         if is_limited && known.is_some_and(|known| known.blocks.len() >= BAD_BLOCKS_MAX) {
             let table = DamagedTable { is_index_lost: true, blocks: BTreeSet::new(), ..extent.table };
             extent = DamageExtent { table, keys: None };
@@ -94,8 +93,7 @@ pub(crate) fn open(shard: &mut Shard, parts: Vec<LostPart>, out: &mut Outbox) ->
     }
     let mut partitions = BTreeSet::new();
     for (sstable, holes) in by_sstable {
-        let holes =
-            if shard.recovers_by_key { extents::joined(holes, shard.status.holes.len()) } else { holes };
+        let holes = extents::joined(holes, shard.status.holes.len());
         partitions.extend(holes.iter().map(|hole| hole.span.partition));
         shard.status.open_holes(HoleCause::Table, Some(sstable), holes);
     }

@@ -23,7 +23,6 @@ use alloc::vec::Vec;
 use anser_machine::{DiskRequest, HoleCause, Outbox, StoredTable};
 use anser_model::PartitionId;
 use anser_model::merkle::TreeId;
-use anser_proto::Refusal;
 use anser_proto::replicate::KeySet;
 use anser_storage::StoreKey;
 use anser_storage::record::{self, HashedKey, LossRecord};
@@ -37,7 +36,6 @@ pub(crate) struct LostRecords {
     /// The trees with a lost record that an intact one supersedes. Only their Merkle leaves are wrong.
     superseded: BTreeSet<TreeId>,
     has_unknown_keys: bool,
-    has_invalid_record: bool,
     /// Whether every shard has lost an unknown number of records.
     pub is_end_lost: bool,
     is_flushing_stand_ins: bool,
@@ -54,7 +52,6 @@ impl LostRecords {
 
     /// A record cannot be replayed, although the log has found it intact. It was damaged before its append.
     pub fn on_invalid(&mut self, bytes: &Bytes) {
-        self.has_invalid_record = true;
         let key = record::decode(bytes).ok().and_then(|record| HashedKey::of(record.key.as_bytes()));
         self.on_loss(key.map_or(LossRecord::UnknownKeys, LossRecord::Key));
     }
@@ -70,11 +67,6 @@ impl LostRecords {
     pub fn advance(&mut self, shard: &mut Shard, out: &mut Outbox) -> bool {
         if self.has_unknown_keys || !self.keys.is_empty() || !self.superseded.is_empty() {
             let Some(ring) = &shard.assignment else { return false };
-            // The cluster protocol is known before the ring. Release 0.5.0 could not read these holes.
-            if self.has_invalid_record && !shard.recovers_by_key {
-                shard.stop(Refusal::DiskFailed, out);
-                return false;
-            }
             let (cause, holes) = core::mem::take(self).into_holes(shard, ring);
             shard.status.open_holes(cause, None, holes);
             shard.announce_loss(|_| true, out);

@@ -105,14 +105,9 @@ fn check_holes(shard: &Shard, ring: &ShardAssignment, operation: &KeyOperation) 
         KeyAction::Register(_) => Err(Refusal::Lost),
         KeyAction::Mint(_) | KeyAction::Update(_) => Err(Refusal::NotServing),
         KeyAction::MintRemote { .. } | KeyAction::Adopt(_) => Err(Refusal::NotServing),
-        KeyAction::Read(_) => Err(refusal_of_lost_key(shard)),
+        // A sloppy quorum must tell a hole from a shard that is starting or stopping (I-198).
+        KeyAction::Read(_) => Err(Refusal::Lost),
     }
-}
-
-/// The refusal of a read in a hole. A sloppy quorum must tell a hole from a shard that is starting or
-/// stopping (I-198). Before protocol 6, an executor recognizes a loss only by `NotServing`.
-fn refusal_of_lost_key(shard: &Shard) -> Refusal {
-    if shard.recovers_by_key { Refusal::Lost } else { Refusal::NotServing }
 }
 
 /// Checks a `Confirm`, which concerns a whole tree. Its GC generation does not matter, since a quorum of one
@@ -139,7 +134,7 @@ fn takes_part(
         _ if !ring.is_linearizable(keyspace) => Err(Refusal::NotAllowed),
         // It may have forgotten a promise.
         _ if !shard.status.serves_tree(TreeId { partition, keyspace }) => {
-            Err(refusal_of_lost(shard, ring, partition))
+            Err(refusal_of_lost(shard, partition))
         }
         // An incoming replica votes before it is filled, since the current replica set must agree too.
         RegisterAction::Prepare { .. }
@@ -187,15 +182,13 @@ pub(crate) fn check_intact(
         // Lost sole replicas do not matter here: no other node rebuilds their keyspaces.
         None => !ring.holds(partition) || shard.status.serves(partition),
     };
-    if is_intact { Ok(()) } else { Err(refusal_of_lost(shard, ring, partition)) }
+    if is_intact { Ok(()) } else { Err(refusal_of_lost(shard, partition)) }
 }
 
-/// The refusal of a replica that is not intact. Rebuilds of linearizable keyspaces must tell a lost source
-/// from one that is starting or stopping. From protocol 6, so must every rebuild after an accepted loss.
-fn refusal_of_lost(shard: &Shard, ring: &ShardAssignment, partition: PartitionId) -> Refusal {
-    let is_lost =
-        !shard.status.serves(partition) && (shard.recovers_by_key || ring.holds_registers(partition));
-    if is_lost { Refusal::Lost } else { Refusal::NotServing }
+/// The refusal of a replica that is not intact. A rebuild must tell a lost source from one that is starting
+/// or stopping.
+fn refusal_of_lost(shard: &Shard, partition: PartitionId) -> Refusal {
+    if shard.status.serves(partition) { Refusal::NotServing } else { Refusal::Lost }
 }
 
 /// Checks a replica's request to read one keyspace of a partition, or all. Hints and joining replicas can

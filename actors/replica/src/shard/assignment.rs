@@ -246,15 +246,6 @@ impl ShardAssignment {
         kinds.into_iter().map(|(profile, is_linearizable)| (sites(profile), is_linearizable)).collect()
     }
 
-    /// The keyspaces whose replication setting or mode differs from that of the keyspace before them.
-    pub fn replication_boundaries(&self) -> Vec<KeyspaceId> {
-        let kind = |(id, entry): (&KeyspaceId, &KeyspaceAssignment)| {
-            (entry.replicas.clone(), self.is_linearizable(*id))
-        };
-        let neighbours = self.keyspaces.iter().zip(self.keyspaces.iter().skip(1));
-        neighbours.filter(|(before, next)| kind(*before) != kind(*next)).map(|(_, (id, _))| *id).collect()
-    }
-
     pub fn is_linearizable(&self, keyspace: KeyspaceId) -> bool {
         self.record.is_linearizable(keyspace)
     }

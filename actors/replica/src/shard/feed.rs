@@ -44,10 +44,7 @@ impl Shard {
         feeds.disable(|keyspace| !ring.feeds().contains_key(&keyspace));
         // A replica that has moved away is dropped without markers. If it returns, it must count as new.
         feeds.discard(|tree| !ring.is_current_replica(tree.keyspace, tree.partition));
-        // A feed changes the formats of the slot and the SSTables, so it waits for the cluster protocol.
-        if self.supports_feeds {
-            ring.feeds().keys().for_each(|keyspace| feeds.enable(*keyspace, self.log.last()));
-        }
+        ring.feeds().keys().for_each(|keyspace| feeds.enable(*keyspace, self.log.last()));
         // A retention may have changed.
         self.horizons_check_at = now.tick;
         self.status.save_feeds(out);

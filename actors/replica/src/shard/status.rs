@@ -164,20 +164,13 @@ impl ReplicaStatus {
         }
     }
 
-    /// Marks the replicas as lost that became the only ones before their rebuild could finish, or their holes
-    /// were filled. A transfer without sources for them would otherwise let them serve without their data.
-    ///
-    /// If the shard `recovers_by_key`, such a hole waits for an operator by itself.
-    pub fn lose_new_sole_replicas(
-        &mut self,
-        previous: &ShardAssignment,
-        ring: &ShardAssignment,
-        recovers_by_key: bool,
-    ) {
+    /// Marks the replicas as lost that became the only ones before their rebuild could finish. A transfer
+    /// without sources for them would otherwise let them serve without their data. A hole in such a replica
+    /// waits for an operator by itself.
+    pub fn lose_new_sole_replicas(&mut self, previous: &ShardAssignment, ring: &ShardAssignment) {
         let unfinished: BTreeSet<PartitionId> = self.needing_rebuild().collect();
         let is_new_loss = |tree: &TreeId| {
-            (unfinished.contains(&tree.partition)
-                || (!recovers_by_key && self.holes.lacks_part_of(&span::of_tree(*tree))))
+            unfinished.contains(&tree.partition)
                 && previous.has_keyspace(tree.keyspace)
                 && !previous.is_sole_replica(*tree)
         };

@@ -1,5 +1,4 @@
-//! A corrupt SSTable opens holes, except in a sole replica at protocol 5. The tests in `holes`
-//! follow them to their repair.
+//! A corrupt SSTable opens holes. The tests in `holes` follow them to their repair.
 
 use super::rebuild::rebuild_from_empty_peers;
 use super::*;
@@ -16,6 +15,15 @@ pub fn with_a_table() -> Bench {
 }
 
 impl Bench {
+    /// Reports damage, and lets the shard find the lost keys. It then opens its holes.
+    pub fn report_damage(&mut self, damage: Feedback) -> Vec<Answer> {
+        let mut answers = self.own(damage);
+        while let Some(hashes) = self.disk.serve_key_hashes() {
+            answers.extend(self.own(hashes));
+        }
+        answers
+    }
+
     /// Syncs the log, and writes the memtable to an SSTable.
     pub fn flush(&mut self) {
         self.sync();
@@ -45,7 +53,7 @@ fn corrupt_sstable_opens_a_hole_and_changes_instance_id() {
     bench.disk.bad_blocks = true;
     let (read, _) = bench.read("k", ReadMode::Full);
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
-    assert_eq!(bench.own(Feedback::FetchFailed { ticket }), [(read, refused(Refusal::NotServing))]);
+    assert_eq!(bench.report_damage(Feedback::FetchFailed { ticket }), [(read, refused(Refusal::Lost))]);
     assert!(bench.summary.hole_partitions.contains(&bench.place(&key("k")).partition));
     assert_eq!(bench.replica.instance_id(), instance.next());
     // The loss is saved before later writes are logged.
@@ -76,8 +84,10 @@ fn a_loss_is_published_before_a_write_that_continues_without_the_block() {
     let mut bench = with_a_table();
     bench.store("k", &foreign(2, "stored"));
     let Some(DiskRequest::Fetch { ticket, .. }) = bench.disk.asked.pop_front() else { panic!() };
+    bench.own(Feedback::FetchFailed { ticket });
+    let hashes = bench.disk.serve_key_hashes().unwrap();
     let mut out = Outbox::new();
-    bench.replica.handle(bench.now, Event::Own(Feedback::FetchFailed { ticket }), &mut out);
+    bench.replica.handle(bench.now, Event::Own(hashes), &mut out);
     let order = out.drain().filter_map(|effect| match effect {
         Effect::Disk(DiskRequest::Save { .. }) => Some("save"),
         Effect::Publish(Fact::ReplicasChanged { .. }) => Some("publish"),
@@ -116,8 +126,11 @@ fn a_sole_replica_is_not_wiped() {
     bench.timeout();
     bench.disk.unreadable = true;
     bench.recover();
-    assert_eq!(bench.facts.last(), Some(&false));
-    assert_eq!((bench.disk.tables(), bench.disk.is_idle()), (1, true));
+    bench.serve_disk();
+    let place = bench.place(&key("k"));
+    let read = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
+    assert_refused(bench.ask(Header::default(), read), Refusal::Lost);
+    assert_eq!(bench.disk.tables(), 1);
 
     let lost = Member { folder: DirectoryId([99; 16]), ..member(1) };
     let mut bench =
@@ -129,34 +142,6 @@ fn a_sole_replica_is_not_wiped() {
         (vec![], 0),
         "a lost sole replica never serves as empty"
     );
-}
-
-#[test]
-fn a_sole_replica_refuses_corrupt_keys_and_serves_the_rest() {
-    let mut bench = Bench::with_ring(config(1), with_a_table().disk, ring_of_one());
-    bench.disk.bad_blocks = true;
-    let place = bench.place(&key("k"));
-    let read = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
-    let page =
-        ReplicaRequest::ReadPage { partition: place.partition, gc_generation: GcGeneration(0), after: None };
-    for (role, request) in [(Role::Coordinator, read), (Role::Replica, page)] {
-        let (seq, _) = bench.ask(Header { role, ..Header::default() }, request);
-        assert_eq!(bench.serve_disk(), [(seq, refused(Refusal::DiskFailed))]);
-    }
-    let (overwrite, _) = bench.mint("k", write(2, "its past is not known", Supersedes::Present));
-    assert_eq!(bench.serve_disk(), [(overwrite, refused(Refusal::DiskFailed))]);
-    bench.own(group_corrupt());
-    bench.minted("other", write(3, "taken", Supersedes::Present));
-    assert_eq!(bench.sync().len(), 1);
-    assert_eq!((bench.facts.last(), bench.disk.tables(), bench.summary.serving), (Some(&true), 1, 8));
-    bench.disk.bad_blocks = false;
-    let (read, _) = bench
-        .ask(Header::default(), ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full });
-    assert!(
-        matches!(&bench.serve_disk()[..], [(seq, Body::Replicated(_))] if *seq == read),
-        "the fault was transient"
-    );
-    assert!(bench.replica.shard.log.budget.is_unused());
 }
 
 fn ring_of_one() -> Record {

@@ -68,7 +68,7 @@ pub struct FakeDisk {
     pub bad_blocks: bool,
     /// Makes block reads fail with an I/O error.
     pub refuses_blocks: bool,
-    /// Whether the directory has format 12, in which SSTables have the hashes of their keys.
+    /// Whether the SSTables have the hashes of their keys, as those from format 12 on do.
     pub has_key_hashes: bool,
     /// The log is truncated through this position.
     dropped: Option<Lsn>,
@@ -190,8 +190,10 @@ impl FakeDisk {
             {
                 Feedback::TableGone { ticket }
             }
-            DiskRequest::FetchKeyHashes { ticket, table, blocks } if self.has_key_hashes => {
-                Feedback::KeyHashes { ticket, hashes: Some(self.key_hashes(table, blocks)) }
+            DiskRequest::FetchKeyHashes { ticket, table, blocks } => {
+                let hashes =
+                    if self.has_key_hashes { self.key_hashes(table, blocks) } else { BTreeMap::new() };
+                Feedback::KeyHashes { ticket, hashes: Some(hashes) }
             }
             DiskRequest::Save { slot: SlotName::ReplicaStatus, bytes } => {
                 self.status_slot = Some(bytes);
@@ -216,6 +218,14 @@ impl FakeDisk {
             }
             other => panic!("{other:?}"),
         })
+    }
+
+    /// Serves the next request for the hashes of keys, ahead of all others.
+    pub fn serve_key_hashes(&mut self) -> Option<Feedback> {
+        let at = self.asked.iter().position(|asked| matches!(asked, DiskRequest::FetchKeyHashes { .. }))?;
+        let request = self.asked.remove(at)?;
+        self.asked.push_front(request);
+        self.serve_one()
     }
 
     fn blocks(&self, table: TableId, block: u32, count: u32) -> Vec<Bytes> {

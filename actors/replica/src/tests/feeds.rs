@@ -6,7 +6,6 @@ mod reading;
 use super::listings::all_of;
 use super::*;
 use anser_model::PartitionId;
-use anser_proto::Version;
 use anser_proto::checkpoint::Checkpoint;
 use anser_proto::feed::changes::{ChangeListing, ListChanges, LookUpChanges, PollShard, ShardChanges};
 use anser_proto::queries::scan::WantedStates;
@@ -20,7 +19,6 @@ fn with_feed(mut ring: Record) -> Record {
 
 fn started_in(ring: Record, config: ReplicaConfig, disk: FakeDisk) -> Bench {
     let mut bench = Bench::with_ring(config, disk, ring);
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
     bench.serve_disk();
     bench
 }

@@ -103,8 +103,8 @@ fn a_corrupt_block_fails_its_read_and_the_unsynced_writes_of_its_partition() {
     let stray = anser_machine::FetchId(ticket.0 + 1);
     assert_eq!(bench.own(Feedback::FetchFailed { ticket: stray }), [], "an unknown ticket");
     // The write's outcome is unknown, and the read's key is lost.
-    let answers = [(other, refused(Refusal::Crashed)), (read, refused(Refusal::NotServing))];
-    assert_eq!(bench.own(Feedback::FetchFailed { ticket }), answers);
+    let answers = [(other, refused(Refusal::Crashed)), (read, refused(Refusal::Lost))];
+    assert_eq!(bench.report_damage(Feedback::FetchFailed { ticket }), answers);
     assert_eq!(bench.facts.last(), Some(&true), "the shard keeps serving");
     assert!(bench.replica.shard.log.budget.is_unused());
 }

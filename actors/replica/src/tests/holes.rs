@@ -10,13 +10,12 @@ mod sources;
 mod superseded;
 mod volumes;
 
-use super::rebuild::page;
+use super::rebuild::{last_reply, page};
 use super::*;
 use crate::span;
 use anser_machine::{CompactionInputs, Damage, HoleCause, Separation, TableId};
 use anser_model::PartitionId;
 use anser_model::merkle::{Fingerprint, HashSum, MerkleTree};
-use anser_proto::Version;
 use anser_proto::replicate::{HolePage, KeySet, KeySpan, ReadHole};
 use anser_storage::conformance::shard::noise;
 use anser_storage::conformance::table_store::MemoryTables;
@@ -63,6 +62,7 @@ impl Node {
     fn empty(ring: Record) -> Node {
         let mut disk = FakeDisk::default();
         disk.store = Some(RefCell::default().into());
+        disk.has_key_hashes = true;
         Node { bench: Node::start(config(1), disk, ring), peers: BTreeMap::new(), restarts: 0 }
     }
 
@@ -70,24 +70,10 @@ impl Node {
         config.limits.engine.cache_bytes = 0;
         config.limits.separation = Separation { table_bytes_min: 0, ..Separation::default() };
         let mut bench = Bench::cold(config, disk);
-        if bench.disk.has_key_hashes {
-            bench.step(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
-        }
         bench.change_ring(ring);
         bench.timeout();
         bench.recover();
         bench
-    }
-
-    /// Raises the cluster protocol from 5 to 6.
-    fn upgrade(&mut self) {
-        self.bench.disk.has_key_hashes = true;
-        self.bench.step(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
-    }
-
-    fn upgraded(mut self) -> Node {
-        self.upgrade();
-        self
     }
 
     fn hashes(&self, names: &[&str]) -> KeySet {
@@ -254,8 +240,7 @@ impl Node {
     /// Corrupts a key's block, and has a read find that.
     fn open_hole(&mut self, name: &str) -> Damage {
         let damage = self.corrupt(name);
-        let refusal = if self.bench.disk.has_key_hashes { Refusal::Lost } else { Refusal::NotServing };
-        assert_eq!(self.get(name), Err(refusal));
+        assert_eq!(self.get(name), Err(Refusal::Lost));
         damage
     }
 
@@ -373,9 +358,9 @@ fn with_hole() -> Node {
     node
 }
 
-/// A shard at protocol 6 that has lost one block with newer versions of the first keys.
+/// A shard that has lost one block with newer versions of the first keys.
 fn with_lost_overwrites(ring: Record, keys: u64) -> Node {
-    let mut node = Node::filled(ring, SMALL_BYTES).upgraded();
+    let mut node = Node::filled(ring, SMALL_BYTES);
     (0..keys).for_each(|number| node.overwrite(&name(number), 500 + number));
     node.flush();
     node.open_hole("k0");

@@ -3,6 +3,7 @@
 use super::repair::range;
 use super::*;
 use anser_model::PartitionId;
+use anser_proto::replicate::{HolePage, KeySet};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The configuration of a shard whose data directory is not the one that the ring names.
@@ -16,9 +17,13 @@ pub fn page(entries: Vec<PageEntry>, more: bool) -> Body {
 }
 
 /// The last reply to a full read, or to the diff of a tree.
-fn last_reply(asked: &Envelope, entries: Vec<PageEntry>) -> Body {
+pub fn last_reply(asked: &Envelope, entries: Vec<PageEntry>) -> Body {
     match asked.body {
         Body::Replicate(ReplicaRequest::ReadRange { .. }) => range(entries, None),
+        Body::Replicate(ReplicaRequest::ReadHole(_)) => {
+            let page = HolePage { entries, more: None, lacking: KeySet::none() };
+            Body::Replicated(ReplicaReply::HolePage(Box::new(page)))
+        }
         _ => page(entries, false),
     }
 }
@@ -32,6 +37,26 @@ fn after(asked: &Envelope) -> Option<PageKey> {
 
 fn slot(asked: &Envelope) -> u32 {
     asked.to.slot
+}
+
+impl Bench {
+    /// Delivers the shard's messages to itself, and serves the disk, until both are idle.
+    pub fn run_until_idle(&mut self) {
+        loop {
+            let sent = core::mem::take(&mut self.sent);
+            let (own, others): (Vec<_>, Vec<_>) =
+                sent.into_iter().partition(|envelope| envelope.to.node == member(1).node);
+            self.sent = others;
+            if own.is_empty() && self.disk.is_idle() {
+                return;
+            }
+            for envelope in own {
+                assert_eq!(self.step(Event::Message(envelope)), []);
+            }
+            assert_eq!(self.serve_disk(), []);
+            assert_eq!(self.sync(), []);
+        }
+    }
 }
 
 /// A shard that has lost its directory, and has requested its first pages.
@@ -80,7 +105,7 @@ fn a_lost_replica_accepts_writes_but_serves_no_reads_until_both_peers_are_read()
     let (store, _) = bench.store("k", &foreign(2, "stored"));
     assert_eq!(bench.sync(), [(store, DURABLE)]);
     let (page_asked, answers) = bench.ask_page("k", None);
-    assert_eq!(answers, [(page_asked, not_serving.clone())], "a lost replica is not a source");
+    assert_eq!(answers, [(page_asked, refused(Refusal::Lost))], "a lost replica is not a source");
 
     bench.pass_ms(0);
     let own = bench.place(&key("k")).partition;

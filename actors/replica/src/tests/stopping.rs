@@ -51,17 +51,6 @@ fn a_disk_that_fails_in_recovery_leaves_the_shard_stopped() {
 }
 
 #[test]
-fn at_protocol_5_a_corrupt_log_record_stops_the_shard() {
-    let mut bench = Bench::new();
-    bench.mint("k", write(1, "a", Supersedes::Present));
-    bench.sync();
-    let mut disk = bench.disk;
-    disk.synced[0].bytes = Bytes::from_static(b"garbage");
-    let mut bench = Bench::with_ring(config(2), disk, ring());
-    assert_refused(bench.read("k", ReadMode::Full), Refusal::DiskFailed);
-}
-
-#[test]
 fn an_unknown_dot_with_the_own_instance_id_stops_the_shard() {
     let mut ahead = KeyState::default();
     ahead.mint(actor(1, 1), 2, &write(9, "clone's", Supersedes::Nothing)).unwrap();

@@ -167,8 +167,7 @@ fn head_and_complete_state_give_identical_records_and_replies() {
 #[test]
 fn missing_value_opens_the_hole_of_its_key() {
     let partial_page = Body::Replicated(ReplicaReply::PartialPage { entries: Vec::new(), more: None });
-    for ((name, _, send), reply) in [(OPERATIONS[0], refused(Refusal::NotServing)), (PAGES[0], partial_page)]
-    {
+    for ((name, _, send), reply) in [(OPERATIONS[0], refused(Refusal::Lost)), (PAGES[0], partial_page)] {
         let mut shard = Fixture::new(SEPARATED, ring());
         shard.lose_value_tables();
         let answers = send(&mut shard, 2);
@@ -178,20 +177,14 @@ fn missing_value_opens_the_hole_of_its_key() {
 }
 
 #[test]
-fn sole_replica_keeps_its_group_and_can_overwrite_a_missing_value() {
+fn missing_value_of_a_sole_replica_opens_a_hole() {
     let mut shard = Fixture::new(SEPARATED, ring_of(1));
     shard.lose_value_tables();
-    let read = |shard: &mut Fixture| {
-        let place = shard.bench.place(&key("k"));
-        let request = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
-        let (_, answers) = shard.bench.ask(Header::default(), request);
-        shard.settle(answers).answers.remove(0).1
-    };
-    assert_eq!(read(&mut shard), refused(Refusal::DiskFailed));
-    assert_eq!(shard.bench.summary.holes, 0);
-    let answers = shard.mint(2, Supersedes::Older);
-    let state = minted_state(&shard.settle(answers).answers);
-    assert_eq!(read(&mut shard), state_reply(&KeyState::decode(&state).unwrap()));
+    let place = shard.bench.place(&key("k"));
+    let request = ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full };
+    let (_, answers) = shard.bench.ask(Header::default(), request);
+    assert_eq!(shard.settle(answers).answers[0].1, refused(Refusal::Lost));
+    assert_eq!(shard.bench.summary.holes, 1);
 }
 
 proptest! {

@@ -148,9 +148,8 @@ impl Jobs {
         let lost =
             shard.status.needing_rebuild().filter(|at| !ring.is_unreplicated(*at) && !ring.is_joining(*at));
         let holes = shard.status.holes.needing_fetch().filter(|(_, keys, _)| !fails_a_move(ring, keys));
-        let fills = holes.map(|(hole, keys, missing)| {
-            (JobId::Fill(hole, keys.clone()), shard.recovers_by_key.then(|| missing.clone()))
-        });
+        let fills =
+            holes.map(|(hole, keys, missing)| (JobId::Fill(hole, keys.clone()), Some(missing.clone())));
         let others = (lost.filter(|at| ring.holds(*at)).map(JobId::Rebuild))
             .chain(unverified.cloned().map(JobId::Verify));
         for (id, missing) in fills.chain(others.map(|id| (id, None))) {
@@ -159,8 +158,7 @@ impl Jobs {
             if !may_run_jobs(shard) || self.jobs.contains_key(&id) {
                 continue;
             }
-            // A job starts over when the cluster protocol changes how its sources count.
-            let mut job = match old.remove(&id).filter(|job| job.missing.is_some() == missing.is_some()) {
+            let mut job = match old.remove(&id) {
                 Some(job) if job.epoch == epoch => job,
                 Some(job) => job.restarted(epoch, now),
                 None => TransferJob::new(epoch, now, now),
@@ -210,9 +208,7 @@ impl Jobs {
                 let mut required = intact.cloned();
                 // A replica with holes must first merge what they hide (I-196). If it missed the acceptance,
                 // it would take this replica for an intact source, and purge those entries.
-                if let (Some(required), JobId::Rebuild(_)) = (&mut required, id)
-                    && shard.recovers_by_key
-                {
+                if let (Some(required), JobId::Rebuild(_)) = (&mut required, id) {
                     let replicas = remaining_replicas(ring, id, &self.abandoned);
                     required.extend(replicas.difference(&job.rebuilding));
                 }

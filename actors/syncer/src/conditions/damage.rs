@@ -1,6 +1,4 @@
 //! Reports this node's open holes and quarantined directories, and collects the other members' reports.
-//!
-//! Invariant: no report is sent before every member can decode it.
 
 use super::reports::{MemberReports, interval_ms};
 use crate::context::Context;
@@ -11,16 +9,14 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Fact, Peers, ReplicaSummary, damage_report};
 use anser_model::NodeId;
-use anser_proto::client::{Failure, Outcome};
+use anser_proto::Tick;
+use anser_proto::client::Outcome;
 use anser_proto::damage::{DAMAGED_MEMBERS_MAX, DamageReport};
 use anser_proto::quorum::sync::SyncReply;
-use anser_proto::{Capability, Tick};
 use core::cmp::Reverse;
 
 #[derive(Debug, Default)]
 pub(super) struct DamageTracker {
-    /// Whether the cluster protocol has damage reports.
-    is_exchanged: bool,
     quarantined: Arc<[String]>,
     /// `None` while this node has no damage, and has reported that.
     report_at: Option<Tick>,
@@ -31,9 +27,6 @@ impl DamageTracker {
     /// Follows the facts about this node. New damage is reported at once, since no partner may stop now.
     pub fn on_fact(&mut self, cx: &mut Context, fact: &Fact) {
         match fact {
-            Fact::ClusterProtocol(version) => {
-                self.is_exchanged = version.supports(Capability::DamageRecovery)
-            }
             Fact::ReplicasChanged { copies, .. }
                 if !copies.open_holes.is_empty() || !copies.damaged_sole_replicas.is_empty() =>
             {
@@ -59,11 +52,8 @@ impl DamageTracker {
         }
     }
 
-    /// The most urgent reports. Fails while the absence of a report proves nothing.
+    /// The most urgent reports.
     pub fn describe(&self) -> Outcome {
-        if !self.is_exchanged {
-            return Outcome::Failed(Failure::NotReady);
-        }
         let mut reports: Vec<_> = self.reports.snapshot().into_iter().collect();
         reports.sort_by_key(|(_, report)| Reverse(report.holes.first().map(|entry| entry.wait.state)));
         let listed = reports.into_iter().take(DAMAGED_MEMBERS_MAX);
@@ -84,9 +74,7 @@ impl DamageTracker {
         if self.report_at.is_some_and(|at| at <= cx.now) {
             let own = damage_report(shards, is_disk_full, &self.quarantined);
             self.report_at = (own != DamageReport::default()).then(|| cx.now.plus_ms(interval_ms(cx)));
-            if self.is_exchanged {
-                cx.notify_members(peers, |_| true, &SyncReply::Damage(Box::new(own.clone())));
-            }
+            cx.notify_members(peers, |_| true, &SyncReply::Damage(Box::new(own.clone())));
             self.on_notice(cx, cx.local.id, own);
         }
         if self.reports.expire(cx.now) {

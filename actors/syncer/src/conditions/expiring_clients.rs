@@ -1,6 +1,4 @@
 //! Reports this node's clients whose certificates expire soon, and collects the other members' reports.
-//!
-//! Invariant: no report is sent before every member can decode it.
 
 use super::reports::{MemberReports, interval_ms};
 use super::risks::repeat_ms;
@@ -9,15 +7,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{Fact, Peers};
 use anser_model::NodeId;
+use anser_proto::Tick;
 use anser_proto::client::Outcome;
 use anser_proto::quorum::sync::SyncReply;
 use anser_proto::risk::ExpiringClient;
-use anser_proto::{Capability, Tick};
 
 #[derive(Debug, Default)]
 pub(crate) struct ExpiringClientTracker {
-    /// Whether the cluster protocol has these reports.
-    may_notify: bool,
     own: Vec<ExpiringClient>,
     /// `None` while this node has no such client, and has reported that.
     report_at: Option<Tick>,
@@ -28,13 +24,9 @@ pub(crate) struct ExpiringClientTracker {
 
 impl ExpiringClientTracker {
     pub fn on_fact(&mut self, cx: &Context, fact: &Fact) {
-        match fact {
-            Fact::ClusterProtocol(version) => self.may_notify = version.supports(Capability::Operations),
-            Fact::ExpiringClientsChanged(clients) => {
-                self.own = clients.to_vec();
-                self.report_at = Some(cx.now.max(self.not_before));
-            }
-            _ => {}
+        if let Fact::ExpiringClientsChanged(clients) = fact {
+            self.own = clients.to_vec();
+            self.report_at = Some(cx.now.max(self.not_before));
         }
     }
 
@@ -57,9 +49,7 @@ impl ExpiringClientTracker {
         if self.report_at.is_some_and(|at| at <= cx.now) {
             self.report_at = (!self.own.is_empty()).then(|| cx.now.plus_ms(repeat_ms(cx)));
             self.not_before = cx.now.plus_ms(interval_ms(cx));
-            if self.may_notify {
-                cx.notify_members(peers, |_| true, &SyncReply::ExpiringClients(self.own.clone()));
-            }
+            cx.notify_members(peers, |_| true, &SyncReply::ExpiringClients(self.own.clone()));
         }
         self.reports.expire(cx.now);
     }

@@ -2,7 +2,6 @@
 
 use super::*;
 use anser_machine::ReplicaSummary;
-use anser_proto::Version;
 
 /// Returns the number of entries in each report that is sent.
 fn sent_after(syncer: &mut Syncer, ms: u64, event: Event) -> Vec<usize> {
@@ -19,16 +18,14 @@ fn sent_after(syncer: &mut Syncer, ms: u64, event: Event) -> Vec<usize> {
 }
 
 #[test]
-fn damage_is_sent_only_from_protocol_6_and_its_end_is_reported_once() {
+fn damage_is_sent_at_once_and_its_end_is_reported_once() {
     let syncer = &mut Syncer::new(SyncerConfig { me: ME, shards: 1, gc_schedule: None }, 3);
-    sent_after(syncer, 0, Event::Fact(Fact::ClusterProtocol(Version::FIVE)));
     sent_after(syncer, 0, Event::Fact(Fact::RingAdopted(ring())));
     sent_after(syncer, 0, peers(PeerState::Alive));
     let summary = |copies| Event::Fact(Fact::ReplicasChanged { shard: 0, copies: Arc::new(copies) });
     let damaged_sole_replicas = [TreeId { partition: PartitionId(0), keyspace: KeyspaceId(1) }].into();
     let damaged = ReplicaSummary { damaged_sole_replicas, ..ReplicaSummary::default() };
-    assert!(sent_after(syncer, 0, summary(damaged)).is_empty());
-    assert_eq!(sent_after(syncer, 2_000, Event::Fact(Fact::ClusterProtocol(Version::SIX))), [1]);
+    assert_eq!(sent_after(syncer, 0, summary(damaged)), [1]);
     assert_eq!(sent_after(syncer, 4_000, summary(ReplicaSummary::default())), [0]);
     assert!(sent_after(syncer, 60_000, summary(ReplicaSummary::default())).is_empty());
 }

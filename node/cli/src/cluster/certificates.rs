@@ -11,7 +11,6 @@ use crate::ClientArgs;
 use crate::failure::Failure;
 use anser_client::{Client, HostProfile, MemberView};
 use anser_model::ring::NodeName;
-use anser_proto::Capability;
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::certificate::{CertificateReport, RenewalState};
 use anser_proto::quorum::gossip::PeerState;
@@ -130,32 +129,27 @@ async fn ask(endpoint: &ClientEndpoint, member: &MemberView, request: &AdminRequ
     let mut why = String::new();
     for _ in 0..attempts {
         match ask_once(endpoint, member, request).await {
-            Ok(Some(report)) => return CertificateAnswer::Report(report),
-            Ok(None) => return CertificateAnswer::OldRelease,
+            Ok(report) => return CertificateAnswer::Report(report),
             Err(error) => why = format!("{error:#}"),
         }
     }
     CertificateAnswer::Unreachable(why)
 }
 
-/// `None` if the member's release lacks the request. Each request has its own connection, since a node closes
-/// its sessions after a renewal.
+/// Each request has its own connection, since a node closes its sessions after a renewal.
 async fn ask_once(
     endpoint: &ClientEndpoint,
     member: &MemberView,
     request: &AdminRequest,
-) -> anyhow::Result<Option<CertificateReport>> {
+) -> anyhow::Result<CertificateReport> {
     let address =
         member.address.context("its address is unknown, or not in a profile with discover = false")?;
     let connection = endpoint.connect(address, CONNECT_TIMEOUT).await?;
     ensure!(connection.node() == member.node, "another node answers at {address}");
-    if !connection.version().supports(Capability::Operations) {
-        return Ok(None);
-    }
     let reply = init::admin_request(&connection, "it", request.clone()).await;
     connection.close();
     match reply? {
-        AdminReply::Certificate(report) => Ok(Some(*report)),
+        AdminReply::Certificate(report) => Ok(*report),
         _ => bail!("it sent an unexpected reply"),
     }
 }

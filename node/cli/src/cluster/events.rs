@@ -55,7 +55,7 @@ impl EventsArgs {
             return output::json(&EventsJson { events: events.iter().map(event_json).collect() });
         }
         if events.is_empty() {
-            return output::line("no events yet; changes are recorded once every member runs 0.6.0 or later");
+            return output::line("no events yet");
         }
         let rows = events.iter().map(|event| {
             [

@@ -215,7 +215,7 @@ pub(super) async fn initialize_with(
     for initial in &initial_members {
         let record = genesis.encode();
         let addresses = addresses.clone();
-        let request = if ignore_quarantine && quarantine::is_guarded(&initial.connection) {
+        let request = if ignore_quarantine {
             AdminRequest::InitBesideQuarantine { record, addresses }
         } else {
             AdminRequest::InitCluster { record, addresses }

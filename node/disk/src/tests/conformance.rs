@@ -104,7 +104,7 @@ proptest! {
     fn directory_behaves_like_a_map(
         steps in prop::collection::vec(any::<[u32; 3]>(), 1..120),
         logs in prop::collection::vec(prop::sample::select(&COMMIT_LOGS), 1..4),
-        version in prop::sample::select(&[Version::OLDEST, Version::NEWEST]),
+        version in prop::sample::select(&[Version::FIVE, Version::NEWEST]),
     ) {
         let temporary = tempfile::tempdir().unwrap();
         let mut opened = OnDisk::open(temporary.path().join("data"), logs);

@@ -54,6 +54,7 @@ static ORIGINAL: LazyLock<Original> = LazyLock::new(|| {
     let before_volumes = temporary.path().join("before volumes");
     let mut states = BTreeMap::new();
     let mut slots = [Bytes::new(), Bytes::new()];
+    super::formats::create_at_format_11(&dir, &config_for(CommitLog::Sled));
     // Two rounds make sled write a snapshot and several segments. The third writes the log to files.
     for round in 0..3 {
         let mut shard = open_shard(&dir, &config_for(CommitLog::Sled), LIMITS).unwrap();

@@ -12,6 +12,13 @@ pub fn upgrade_format(node: &Node, version: Version) -> Version {
     })
 }
 
+/// Creates the directory of a member of 0.5.0, whose log has no protection.
+pub fn create_at_format_11(dir: &std::path::Path, config: &DiskConfig) {
+    open_with(dir, config).unwrap().close();
+    let empty = IdentityFiles::read(dir).identity().unwrap().unwrap();
+    Identity { is_empty: false, ..empty }.replace_in(dir).unwrap();
+}
+
 #[test]
 fn raising_the_format_keeps_identity_and_data() {
     let (_guard, dir) = directory();
@@ -21,9 +28,7 @@ fn raising_the_format_keeps_identity_and_data() {
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     assert_eq!(required_version, Version::FIVE);
     node.save(SlotName::Ring, Bytes::from_static(b"ring"));
-    assert_eq!(upgrade_format(&node, Version::THREE), Version::FIVE, "the format never decreases");
-    assert!(text().contains("\nformat 11\n"), "release 0.5.0 can open it");
-    assert_eq!(upgrade_format(&node, Version::SIX), Version::SIX);
+    assert_eq!(upgrade_format(&node, Version::THREE), Version::SIX, "the format never decreases");
     assert!(text().contains("\nformat 12\n"), "release 0.6.0 can open it");
     assert_eq!(upgrade_format(&node, Version::SEVEN), Version::SEVEN);
     assert!(text().contains("\nformat 13\n"), "older releases refuse it");
@@ -36,7 +41,7 @@ fn raising_the_format_keeps_identity_and_data() {
 }
 
 #[test]
-fn older_releases_refuse_a_directory_until_its_ring_slot_is_saved() {
+fn directory_is_marked_as_empty_until_its_ring_slot_is_saved() {
     let (_guard, dir) = directory();
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     let node = open(&dir);
@@ -49,7 +54,7 @@ fn older_releases_refuse_a_directory_until_its_ring_slot_is_saved() {
     assert_eq!(node.opened.directory, id);
     assert!(text().contains("\nformat 11-empty\n"), "{}", text());
     node.save(SlotName::Ring, Bytes::from_static(b"ring"));
-    assert!(text().contains("\nformat 11\n"), "{}", text());
+    assert!(text().contains("\nformat 12\n"), "{}", text());
     node.close();
 }
 
@@ -85,7 +90,7 @@ fn failed_format_upgrade_can_be_retried() {
 }
 
 #[test]
-fn formats_before_11_are_retired_until_they_are_converted() {
+fn formats_before_12_are_retired_until_they_are_converted() {
     let (_guard, dir) = directory();
     let node = open(&dir);
     node.save(SlotName::Peers, Bytes::from_static(b"peers"));
@@ -93,7 +98,7 @@ fn formats_before_11_are_retired_until_they_are_converted() {
     let text = || std::fs::read_to_string(dir.join("identity")).unwrap();
     let current = IdentityFiles::read(&dir).identity().unwrap().unwrap();
     let find = || RetiredDirectory::find(&dir, current.node).unwrap();
-    for required_version in [Version::ONE, Version::TWO, Version::THREE, Version::FOUR] {
+    for required_version in [Version::ONE, Version::TWO, Version::THREE, Version::FOUR, Version::FIVE] {
         assert!(find().is_none());
         let old = Identity { required_version, is_empty: false, ..current };
         old.replace_in(&dir).unwrap();
@@ -106,6 +111,10 @@ fn formats_before_11_are_retired_until_they_are_converted() {
         retired.convert(true).unwrap();
         assert_eq!(text(), current.to_text());
     }
+    Identity { is_empty: false, ..current }.replace_in(&dir).unwrap();
+    find().expect("format 11 is retired").convert(false).unwrap();
+    assert!(find().is_none());
+    assert_eq!(open(&dir).opened.required_version, Version::OLDEST);
 }
 
 #[test]
@@ -118,7 +127,7 @@ fn retired_directory_that_has_lost_its_ring_slot_is_not_taken_for_empty() {
     node.close();
     std::fs::copy(dir.join("witness"), rolled_back.join("witness")).unwrap();
     let current = IdentityFiles::read(&dir).identity().unwrap().unwrap();
-    Identity { required_version: Version::FOUR, ..current }.replace_in(&rolled_back).unwrap();
+    Identity { required_version: Version::FOUR, generation: 0, ..current }.replace_in(&rolled_back).unwrap();
     let retired = RetiredDirectory::find(&rolled_back, current.node).unwrap().expect("the format is retired");
     let error = retired.membership_slots().unwrap_err().to_string();
     assert!(error.contains("slot 1 was rolled back"), "{error}");

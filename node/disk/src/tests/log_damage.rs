@@ -1,7 +1,7 @@
 //! Damages the files of a protected commit log, and checks that a start loses only the damaged records.
 
 use super::conformance::reported_damage;
-use super::formats::upgrade_format;
+use super::formats::{create_at_format_11, upgrade_format};
 use super::*;
 use crate::log_recovery::ProtectedLog;
 use crate::table_store::TableStore;
@@ -259,6 +259,7 @@ fn records_from_before_the_raise_survive_beside_damaged_newer_ones() {
         let (_guard, dir) = directory();
         // Without space for relocations, the older segment stays.
         let config = DiskConfig { compaction_free_bytes_min: u64::MAX / 2, ..config_for(commit_log) };
+        create_at_format_11(&dir, &config);
         let node = open_with(&dir, &config).unwrap();
         node.save(SlotName::Ring, noise(2, 20_000));
         write(&node, 1..=20);
@@ -288,6 +289,7 @@ fn directory_of_format_12_without_the_new_files_gets_them() {
 #[test]
 fn files_without_data_cost_nothing_in_format_11() {
     let (_guard, dir) = directory();
+    create_at_format_11(&dir, &config());
     let node = open(&dir);
     node.save(SlotName::Ring, noise(2, 20_000));
     write(&node, 1..=RECORDS);
@@ -304,9 +306,10 @@ fn files_without_data_cost_nothing_in_format_11() {
 
 #[test]
 fn salvage_reads_both_formats_and_changes_nothing() {
-    for (version, losses) in [(Version::OLDEST, vec![]), (Version::NEWEST, vec![7_u64])] {
+    for (version, losses) in [(Version::FIVE, vec![]), (Version::NEWEST, vec![7_u64])] {
         for commit_log in COMMIT_LOGS {
             let (_guard, dir) = directory();
+            create_at_format_11(&dir, &config_for(commit_log));
             let node = open_with(&dir, &config_for(commit_log)).unwrap();
             upgrade_format(&node, version);
             node.save(SlotName::Ring, Bytes::from_static(b"ring"));

@@ -221,10 +221,10 @@ impl Group {
                 self.durable.insert(origin, record.lsn);
             }
             DiskRequest::Save { slot, bytes } => {
-                // The mark goes first, since operators may delete a directory that has it. A crash in between
-                // is harmless: a node saves its first record only once no member is older than 0.5.0.
+                // The identity goes first, since operators may delete a directory that it marks as empty. A
+                // crash in between is harmless: a node takes a record only from a cluster with this format.
                 if slot == SlotName::Ring {
-                    store.clear_empty_mark()?;
+                    self.raises_format |= store.enter_cluster()?;
                 }
                 let cell = cell_of(origin.client, slot);
                 if let Some(protection) = protection {

@@ -3,7 +3,7 @@
 use super::{NodeHealth, Store};
 use anser_model::NodeId;
 use anser_proto::gateway::{GatewayReply, GatewayRequest, gateway_of};
-use anser_proto::{Body, Capability, Envelope, Role, Version};
+use anser_proto::{Body, Capability, Envelope, Role};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -18,16 +18,9 @@ impl Store {
         self.0.exchange.node.standing()
     }
 
-    /// Whether the gateways of all members understand the requests of this capability.
-    pub(crate) fn peers_support(&self, capability: Capability) -> bool {
-        self.0.exchange.node.cluster_version().supports(capability)
-    }
-
-    /// Whether the coordinator may accept the extension of a request. A node with an empty data directory
-    /// starts at the oldest version, and its coordinator holds such requests back until it knows better.
+    /// Whether the coordinator accepts the extension of a request.
     pub(super) fn may_extend_requests(&self) -> bool {
-        let version = self.0.exchange.node.cluster_version();
-        version.supports(Capability::KeptReplies) || version == Version::OLDEST
+        self.0.exchange.node.cluster_version().supports(Capability::KeptReplies)
     }
 
     pub(crate) fn own_id(&self) -> NodeId {

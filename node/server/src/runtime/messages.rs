@@ -18,9 +18,8 @@ use std::time::Instant;
 const PROGRESS_PARTITIONS: usize = 16;
 /// Why a node with an empty data directory stays out of its cluster.
 pub(crate) const HELD_ENTRY_REASON: &str = "this node enters a cluster only once every member has been \
-    seen running 0.5.0 or later; upgrade the older members, and start those that are down; keep this release \
-    on this node, or delete its empty data directory before you install an older one \
-    (see deploy/docs/upgrade.md)";
+    seen running 0.6.0 or later; upgrade the older members, and start those that are down; keep this release \
+    on this node, or install 0.6.0 (see deploy/docs/upgrade.md)";
 
 /// Logs the members that have joined, are leaving, were replaced or were removed.
 pub(crate) fn log_members(before: Option<&Record>, now: &Record) {

@@ -203,7 +203,7 @@ pub(super) async fn send(wiring: &RefCell<Wiring>, part: Part, timeout: Duration
     }
     let Part { key, commands } = part;
     let protocol = wiring.borrow().protocol;
-    let may_extend = protocol.supports(Capability::KeptReplies) || protocol == Version::OLDEST;
+    let may_extend = protocol.supports(Capability::KeptReplies);
     let is_kept = may_extend && (hands_over_data(&commands) || commits_block(&commands));
     let is_move = may_extend && asking.is_move;
     let extension = is_move.then(|| Box::new(RequestExtension { is_move, ..RequestExtension::default() }));

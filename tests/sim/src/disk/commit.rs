@@ -1,7 +1,7 @@
 //! Group commit: batches requests into one log write and one sync, and manages the log segments.
 
 use super::{Disk, DiskEffects, DiskRequester, DiskTask, cell_of, shard_of, tables::TableJob};
-use anser_machine::{DiskRequest, Feedback, Lsn};
+use anser_machine::{DiskRequest, Feedback, Lsn, SlotName};
 use anser_proto::Version;
 use anser_storage::store::cell::{FramedSlot, StalePieces};
 use anser_storage::store::{Manifest, StoreError, TreeName, TreeStore, log};
@@ -68,6 +68,9 @@ impl Disk {
                 batch.durable.insert(origin, record.lsn);
             }
             DiskRequest::Save { slot, bytes } => {
+                if slot == SlotName::Ring {
+                    self.min_version = self.min_version.max(Version::OLDEST);
+                }
                 let cell = cell_of(origin, slot);
                 if let Some(protection) = &self.log.protection {
                     self.log.history.on_slot_written(cell, bytes.clone());
@@ -183,15 +186,16 @@ impl Disk {
         if !batch.content.is_empty() {
             self.complete_group(&batch.content, batch.saved.as_ref(), outcome)?;
         }
-        outcome.answers.extend(batch.answers);
+        // A raise is answered first, since a node requests it ahead of its first ring record.
         for (origin, version) in batch.version_raises {
             // The version is a separate small file, which keeps its old value if the disk is full.
             if self.trees.has_space() {
                 self.min_version = self.min_version.max(version);
-                self.protect_log_if_due()?;
             }
             outcome.answers.push((origin, Feedback::FormatUpgraded(self.min_version)));
         }
+        self.protect_log_if_due()?;
+        outcome.answers.extend(batch.answers);
         let durable = batch.durable.into_iter();
         outcome.answers.extend(durable.map(|(origin, through)| (origin, Feedback::Durable { through })));
         for stale in batch.stale {

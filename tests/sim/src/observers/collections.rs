@@ -3,9 +3,7 @@
 //! A state counts as decided once a replica confirms it to its coordinator, after a round or a fast read.
 
 use super::{View, consensus};
-use crate::invariants::{
-    paging_is_invisible, protocol_version_is_respected, requests_apply_once, trees_are_complete,
-};
+use crate::invariants::{paging_is_invisible, requests_apply_once, trees_are_complete};
 use crate::oracle::collections::{COLLECTIONS, Collections};
 use crate::oracle::is_refused;
 use crate::oracle::streams::{QUEUE_VALUE_BYTES, is_stream, queue_key};
@@ -242,9 +240,6 @@ fn observe_root<'a>(
 /// Observes a proposal that holds a stream.
 fn observe_stream(view: &mut View<'_>, is_paged: bool) {
     view.recorder.sometimes(if is_paged { Situation::StreamPaged } else { Situation::StreamUnpaged });
-    let oldest = view.oracle.members().into_iter().map(|n| view.nodes[n].protocol).min();
-    let result = protocol_version_is_respected::check_stream(oldest.expect("a cluster has members"));
-    view.recorder.verify(Invariant::ProtocolVersionIsRespected, result);
 }
 
 pub(super) fn observe_count(view: &mut View<'_>, count: PageCount) {

@@ -6,7 +6,6 @@ use crate::invariants::groups_have_one_position;
 use crate::kernel::{MS, SECOND};
 use crate::operator::{self, LINEARIZABLE_KEYSPACES, TIMEOUT_MS};
 use crate::oracle::TYPED_KEYSPACE;
-use crate::profile::Profile;
 use crate::recorder::Invariant;
 use crate::rng::SimRng;
 use crate::world::World;
@@ -35,9 +34,6 @@ pub(crate) fn init_cluster(world: &mut World) {
     world.require(Invariant::ViewsAgree, INIT_US, |cluster| {
         cluster.initialized.iter().all(|initialized| *initialized) && conditions::views_agree(cluster).is_ok()
     });
-    if world.cluster.profile.is_unattended || world.cluster.profile.has_log_damage() {
-        world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
-    }
     if world.cluster.profile.is_unattended {
         allow_joins(world);
     }
@@ -56,11 +52,10 @@ pub(crate) fn init_cluster(world: &mut World) {
     {
         create_ledgers(world);
     }
-    // Streams, job queues and the races of `Set`s need the newest protocol, unless the run begins with mixed
-    // versions.
+    // Job queues need the newest protocol, unless the run begins with mixed versions.
     let is_uniform = world.cluster.nodes.iter().all(|node| node.protocol == Version::NEWEST);
-    let Profile { has_lone_sets, has_streams, has_queues, .. } = world.cluster.profile;
-    if (has_lone_sets || has_streams || has_queues) && is_uniform {
+    let has_queues = world.cluster.profile.has_queues;
+    if has_queues && is_uniform {
         world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
     }
     if has_queues {
@@ -72,7 +67,6 @@ pub(crate) fn init_cluster(world: &mut World) {
         expiry::expire_during_cut(world);
     }
     if world.cluster.profile.has_feeds {
-        world.require(Invariant::UpgradesComplete, INIT_US, conditions::all_are_upgraded);
         feeds::assign(world);
     }
     world.cluster.network.loss = loss;

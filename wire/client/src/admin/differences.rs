@@ -79,7 +79,7 @@ impl Client {
     }
 
     /// The members that do not support [`KeyspaceHandle::replace`](crate::KeyspaceHandle::replace). The list
-    /// is always empty, since this client needs release 0.5.0 or later on every member.
+    /// is always empty, since this client needs release 0.6.0 or later on every member.
     pub async fn members_without_replace(&self) -> Result<Vec<NodeId>, RingError> {
         Ok(Vec::new())
     }

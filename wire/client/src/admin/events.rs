@@ -5,7 +5,7 @@ use crate::error::RingError;
 use crate::operations::changes::order;
 use anser_model::ring::ClusterEvent;
 use anser_proto::admin::{AdminReply, AdminRequest};
-use anser_proto::{Body, Capability, Refusal, Role};
+use anser_proto::{Body, Refusal, Role};
 use std::time::Duration;
 
 /// The timeout of a request to one node.
@@ -16,17 +16,13 @@ impl Client {
     /// certificate. It may change in any release.
     ///
     /// # Errors
-    /// [`RingError::NotAllowed`] for other certificates, [`RingError::OldMembers`] if only nodes of an older
-    /// release are reached, and otherwise [`RingError::Unreachable`].
+    /// [`RingError::NotAllowed`] for other certificates, and otherwise [`RingError::Unreachable`].
     #[doc(hidden)]
     pub async fn cluster_events(&self) -> Result<Vec<ClusterEvent>, RingError> {
         self.shared.runtime.check()?;
         let endpoint = &self.shared.endpoint;
-        let mut old = Vec::new();
         for peer in order(&self.shared) {
-            let Some(version) = peer.version(endpoint).await else { continue };
-            if !version.supports(Capability::Operations) {
-                old.push(peer.node);
+            if peer.version(endpoint).await.is_none() {
                 continue;
             }
             let request = Body::Admin(AdminRequest::DescribeEvents);
@@ -36,6 +32,6 @@ impl Client {
                 _ => {}
             }
         }
-        Err(if old.is_empty() { RingError::Unreachable } else { RingError::OldMembers(old) })
+        Err(RingError::Unreachable)
     }
 }

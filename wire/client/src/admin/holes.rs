@@ -40,12 +40,6 @@ impl Client {
                     ring.as_ref().is_none_or(|ring| ring.keyspace_name(id) == keyspace)
                 });
             }
-        } else if let Some(risks) = self.risks(cluster).await {
-            // Before protocol 6, members report only their totals over all keyspaces.
-            for (node, report) in risks.reports.iter().filter(|(_, report)| report.corruption.holes > 0) {
-                holes.members.insert(*node);
-                holes.is_stuck |= report.corruption.stuck_partitions > 0;
-            }
         }
         holes
     }

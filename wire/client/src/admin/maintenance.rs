@@ -4,15 +4,14 @@ use crate::client::Client;
 use crate::error::RingError;
 use crate::operations::changes;
 use anser_model::ring::{Change, MaintenanceWindow};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
-use anser_proto::{Capability, Role};
 
 impl Client {
     /// The maintenance window. `None` if there is none, or no member replies. It may change in any release.
     #[doc(hidden)]
     pub async fn maintenance(&self, cluster: &ClusterReply) -> Option<MaintenanceWindow> {
-        let needed = Capability::Operations.since();
-        match self.ask_member(cluster, needed, Role::Membership, ClientRequest::DescribeMaintenance).await? {
+        match self.ask_member(cluster, Role::Membership, ClientRequest::DescribeMaintenance).await? {
             Outcome::Maintenance(window) => window,
             _ => None,
         }

@@ -4,12 +4,12 @@ use crate::client::Client;
 use crate::ring::{Ring, dead_members};
 use anser_model::ring::{DcName, LiveReplicas, SiteOutage};
 use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use anser_proto::damage::DamageReport;
 use anser_proto::drivers::retry::Attempt;
 use anser_proto::quorum::cut::CutReport;
 use anser_proto::risk::{ComingRemoval, ExpiringClient, RisksReply};
-use anser_proto::{Capability, Role, Version};
 use anser_quic::Kind;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Client {
     /// none replies. It may change in any release.
     #[doc(hidden)]
     pub async fn risks(&self, cluster: &ClusterReply) -> Option<RisksReply> {
-        match self.ask_member(cluster, Version::OLDEST, Role::Syncer, ClientRequest::DescribeRisks).await? {
+        match self.ask_member(cluster, Role::Syncer, ClientRequest::DescribeRisks).await? {
             Outcome::Risks(risks) => Some(*risks),
             _ => None,
         }
@@ -37,8 +37,7 @@ impl Client {
         if self.shared.endpoint.credentials().identity().kind != Kind::Operator {
             return None;
         }
-        let needed = Capability::Operations.since();
-        match self.ask_member(cluster, needed, Role::Syncer, ClientRequest::DescribeExpiringClients).await? {
+        match self.ask_member(cluster, Role::Syncer, ClientRequest::DescribeExpiringClients).await? {
             Outcome::ExpiringClients(clients) => Some(clients),
             _ => None,
         }
@@ -47,7 +46,7 @@ impl Client {
     /// Like [`Client::risks`], for the members that report a partial cut. It may change in any release.
     #[doc(hidden)]
     pub async fn cuts(&self, cluster: &ClusterReply) -> Option<Vec<(NodeId, CutReport)>> {
-        match self.ask_member(cluster, Version::OLDEST, Role::Syncer, ClientRequest::DescribeCuts).await? {
+        match self.ask_member(cluster, Role::Syncer, ClientRequest::DescribeCuts).await? {
             Outcome::Cuts(cuts) => Some(cuts),
             _ => None,
         }
@@ -58,19 +57,17 @@ impl Client {
     #[doc(hidden)]
     pub async fn removals(&self, cluster: &ClusterReply) -> Option<Vec<ComingRemoval>> {
         let request = ClientRequest::DescribeRemovals;
-        let needed = Capability::Confirmations.since();
-        match self.ask_member(cluster, needed, Role::Membership, request).await? {
+        match self.ask_member(cluster, Role::Membership, request).await? {
             Outcome::Removals(removals) => Some(removals),
             _ => None,
         }
     }
 
-    /// Like [`Client::risks`], for the members with open holes or quarantined directories. `None` also until
-    /// every member sends such reports. It may change in any release.
+    /// Like [`Client::risks`], for the members with open holes or quarantined directories. It may change in
+    /// any release.
     #[doc(hidden)]
     pub async fn damage(&self, cluster: &ClusterReply) -> Option<Vec<(NodeId, DamageReport)>> {
-        let needed = Capability::DamageRecovery.since();
-        match self.ask_member(cluster, needed, Role::Syncer, ClientRequest::DescribeDamage).await? {
+        match self.ask_member(cluster, Role::Syncer, ClientRequest::DescribeDamage).await? {
             Outcome::Damage(reports) => Some(reports),
             _ => None,
         }
@@ -79,7 +76,6 @@ impl Client {
     pub(super) async fn ask_member(
         &self,
         cluster: &ClusterReply,
-        needed: Version,
         role: Role,
         request: ClientRequest,
     ) -> Option<Outcome> {
@@ -89,7 +85,7 @@ impl Client {
         peers.sort_by_key(|peer| peer.node != cluster.seen_by);
         for peer in peers.into_iter().take(ATTEMPTS_MAX) {
             let ask = async {
-                peer.version(&self.shared.endpoint).await.filter(|version| *version >= needed)?;
+                peer.version(&self.shared.endpoint).await?;
                 Some(self.shared.send(peer, role, request.clone(), REPLY_TIMEOUT).await)
             };
             if let Ok(Some(Attempt::Done(outcome))) = tokio::time::timeout(REPLY_TIMEOUT, ask).await {

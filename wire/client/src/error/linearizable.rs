@@ -67,7 +67,7 @@ impl Error {
         let why = match &last.cause {
             Cause::Denied(Failure::NotLinearizable) => return Error::not_linearizable(keyspace),
             Cause::Denied(failure) if failure.is_data_loss() => return Error::data_lost(),
-            Cause::NotReady => "the nodes are not serving, or a member runs a release before 0.5.0",
+            Cause::NotReady => "the nodes are not serving, or a member runs a release before 0.6.0",
             Cause::Unconfirmed(why) => why,
             _ => return Error::of_write(PutError::of(OpError { maybe_applied: false, ..last }), keyspace),
         };

@@ -30,7 +30,6 @@ const OVERDUE_LATENCIES: u32 = 4;
 const OVERDUE_MIN: Duration = Duration::from_millis(10);
 /// A request with more time than this keeps trying saturated nodes, since they may recover.
 const WAIT_OUT_MAX: Duration = Duration::from_secs(2);
-const NEEDS_UPGRADE: &str = "the command needs release 0.6.0 on every member; finish the upgrade first";
 
 /// One attempt.
 #[derive(Clone, Copy)]
@@ -219,14 +218,11 @@ impl<'a> NodeAttempt<'a> {
         let NodeAttempt { shared, peer, .. } = *self;
         // An older node could not decode the request, which would leave its outcome unknown.
         if let ClientRequest::Execute(execute) = &request
-            && let Some(needed) = needed_capability(&execute.request)
+            && execute.request.extension.is_some()
         {
             match peer.version_within(&shared.endpoint, self.slice).await {
-                Some(version) if version.supports(needed) => {}
-                Some(_) if needed == Capability::KeptReplies => {
-                    return Attempt::Denied(Objection::ExtensionUnsupported.into());
-                }
-                Some(_) => return Attempt::Denied(Failure::BadContext(NEEDS_UPGRADE.to_owned())),
+                Some(version) if version.supports(Capability::KeptReplies) => {}
+                Some(_) => return Attempt::Denied(Objection::ExtensionUnsupported.into()),
                 None => return Attempt::NotSent,
             }
         }
@@ -277,14 +273,6 @@ impl<'a> NodeAttempt<'a> {
     fn left(&self) -> Duration {
         self.limit.saturating_sub(self.started.elapsed())
     }
-}
-
-/// The newest capability that a node needs to decode a request, if some may lack it.
-fn needed_capability(request: &Request) -> Option<Capability> {
-    if request.extension.is_some() {
-        return Some(Capability::KeptReplies);
-    }
-    request.commands.iter().filter_map(Capability::needed_by).max_by_key(|needed| needed.since())
 }
 
 /// Whether these commands are a step of a transaction, other than the first of its run.

@@ -16,12 +16,12 @@ use crate::transport::shared::ClientCore;
 use anser_model::ring::DcName;
 use anser_model::state::register::hands_over_data;
 use anser_model::{Hlc, RequestId};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::drivers::client_clock::Timestamp;
 use anser_proto::drivers::retry::{Attempt, Cause, OpError, RetryDriver, RetryKind, RetryStep};
 use anser_proto::drivers::site::COPY_TIMEOUT;
 use anser_proto::quorum::catch_up::CopyRequest;
-use anser_proto::{Capability, Role};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -192,9 +192,9 @@ impl<'a> Sending<'a> {
                         | Subject::Page { .. }
                         | Subject::Range { .. }
                         | Subject::Ticket(..)
+                        | Subject::CopyKey { .. }
                         | Subject::Snapshot => Some(call.plain(Role::Coordinator, request).await),
                         Subject::Status(_) => Some(call.plain(Role::Membership, request).await),
-                        Subject::CopyKey { .. } => Some(Box::pin(send_copy(call, request)).await),
                         Subject::Query(keyspace, key, _) | Subject::Update(keyspace, key, _) => {
                             Some(call.typed(keyspace, key, &mut self.driver, request).await)
                         }
@@ -357,18 +357,6 @@ impl Drop for Sending<'_> {
         if self.driver.refused() > 0 {
             self.shared.refused.fetch_add(self.driver.refused(), Ordering::Relaxed);
         }
-    }
-}
-
-/// Sends an attempt of a copy, unless the node could not decode it.
-async fn send_copy(call: NodeAttempt<'_>, request: impl FnOnce() -> ClientRequest) -> Attempt {
-    match call.peer.version_within(&call.shared.endpoint, call.slice).await {
-        Some(version) if version.supports(Capability::SiteReturn) => {
-            call.plain(Role::Coordinator, request).await
-        }
-        // Unlike other refusals, a second one of this kind ends the request.
-        Some(_) => Attempt::Unavailable { needed: 0, alive: 0 },
-        None => Attempt::NotSent,
     }
 }
 

@@ -5,11 +5,11 @@ use crate::transport::routing::route;
 use crate::transport::routing::view::View;
 use crate::transport::shared::ClientCore;
 use anser_model::ring::{DcName, Record};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::drivers::retry::Attempt;
 use anser_proto::drivers::site::{HomeQuery, QUERY_INTERVAL};
 use anser_proto::quorum::catch_up::CopyRequest;
-use anser_proto::{Capability, Role};
 use futures_util::future::join_all;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -143,9 +143,8 @@ async fn run_query(shared: &ClientCore, view: &View, record: &Record, mut query:
 }
 
 async fn has_caught_up(shared: &ClientCore, peer: &Arc<Peer>, query: &HomeQuery) -> bool {
-    let Some(version) = peer.version(&shared.endpoint).await else { return false };
-    if !version.supports(Capability::SiteReturn) {
-        return query.trusts_old_nodes && !query.request.is_for_site;
+    if peer.version(&shared.endpoint).await.is_none() {
+        return false;
     }
     let request = ClientRequest::CatchUp(Box::new(query.request.clone()));
     shared.send(peer, Role::Syncer, request, QUERY_TIMEOUT).await == Attempt::Done(Outcome::CaughtUp(true))

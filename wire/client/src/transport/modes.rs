@@ -4,9 +4,9 @@ use crate::transport::peer::Peer;
 use crate::transport::shared::ClientCore;
 use anser_model::RingVersion;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
+use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::drivers::retry::Attempt;
-use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,10 +57,8 @@ pub(crate) async fn with_settings(
     mut record: Record,
     timeout: Duration,
 ) -> Option<Record> {
-    // The genesis has no feeds, nor has a cluster with an older member.
-    if record.ring_version > RingVersion(1)
-        && peer.version(&shared.endpoint).await?.supports(Capability::Feeds)
-    {
+    // The genesis has no feeds.
+    if record.ring_version > RingVersion(1) {
         let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeFeeds, timeout).await;
         let Attempt::Done(Outcome::FeedRetentions(feeds)) = reply else { return None };
         record.feeds = feeds.into_iter().filter(|(id, _)| record.keyspace_by_id(*id).is_some()).collect();

@@ -74,18 +74,17 @@ async fn unanswered_stage_is_a_definite_failure() {
 }
 
 #[tokio::test]
-async fn members_of_protocol_5_allow_the_largest_transactions() {
-    let nodes = Nodes::start_as(3, &[Version::FIVE], |_| {});
+async fn members_of_the_previous_release_allow_the_largest_transactions() {
+    let nodes = Nodes::start_as(3, &[Version::OLDEST], |_| {});
     nodes.script_others(succeed);
     write_keys(&nodes, 4096).await.unwrap();
     let error = write_keys(&nodes, 4097).await.unwrap_err();
     assert!(error.to_string().contains("at most 4096 keys"), "{error}");
 }
 
-/// A node of release 0.5.0 refuses every step until it has learned the cluster's protocol version.
 #[tokio::test]
-async fn step_that_a_wiped_node_refuses_is_sent_again() {
-    let nodes = Nodes::start_as(3, &[Version::FIVE], |_| {});
+async fn step_that_a_starting_node_refuses_is_sent_again() {
+    let nodes = Nodes::start_as(3, &[Version::OLDEST], |_| {});
     let (attempts, next_attempt) = counter();
     nodes.script_others(move |request| {
         let success = succeed(request)?;

@@ -57,9 +57,9 @@ async fn refused_update_and_unanswered_read_are_resent() {
 
 #[tokio::test]
 async fn client_names_the_release_that_older_nodes_need() {
-    let nodes = Nodes::start_as(3, &[Version::FOUR, Version::THREE], |_| {});
+    let nodes = Nodes::start_as(3, &[Version::FIVE, Version::FOUR], |_| {});
     let error = nodes.client("client").await.err().unwrap();
-    assert!(error.to_string().contains("first install 0.5.0"), "{error}");
+    assert!(error.to_string().contains("first install 0.6.0"), "{error}");
 }
 
 /// Pops from a strict keyspace whose mode no node reports. Returns whether each attempt was to be kept.

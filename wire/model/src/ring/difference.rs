@@ -23,8 +23,7 @@ use alloc::vec::Vec;
 const DESCRIPTION_BYTES_MAX: usize = 512;
 
 impl Record {
-    /// Appends the [events since](Record::events_since) the preceding record. Nodes before protocol 6 cannot
-    /// decode the result.
+    /// Appends the [events since](Record::events_since) the preceding record.
     pub fn add_events(&mut self, before: &Record, at_ms: u64, requester: Option<&Requester>) {
         let events = self.events_since(before, at_ms, requester);
         self.events.extend(events);

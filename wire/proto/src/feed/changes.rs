@@ -2,7 +2,7 @@
 //! up single keys.
 //!
 //! An entry is *changed* if its LSN is above the request's [checkpoint](crate::checkpoint), or if its replica
-//! is new. All requests are idempotent, and need [`crate::Capability::Feeds`].
+//! is new. All requests are idempotent.
 
 use crate::checkpoint::Checkpoint;
 use crate::queries::pin::PinToken;

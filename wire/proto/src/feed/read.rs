@@ -1,7 +1,6 @@
 //! The requests by which a client reads a change feed from a coordinator: polls and pages.
 //!
-//! Each request carries the consumer's checkpoints, since nodes store no cursors. All are idempotent, and
-//! need [`crate::Capability::Feeds`].
+//! Each request carries the consumer's checkpoints, since nodes store no cursors. All are idempotent.
 
 mod position;
 

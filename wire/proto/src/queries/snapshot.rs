@@ -38,8 +38,7 @@ pub enum SnapshotRequest {
     Renew(Vec<Pin>),
     /// Ends at most [`PINS_MAX`] pins. Reply: `Done`.
     Release(Vec<Pin>),
-    /// Reads keys of an exact point, which needs [`Capability::Feeds`](crate::Capability::Feeds). Reply:
-    /// `Changes`, `NotContinuous` or `Lost`.
+    /// Reads keys of an exact point. Reply: `Changes`, `NotContinuous` or `Lost`.
     ReadChanges(ReadChanges),
 }
 

@@ -1,7 +1,4 @@
 //! The requests by which a client brings its writes from another data centre to the receiver's.
-//!
-//! Both need [`crate::Capability::SiteReturn`] at the receiver. Only a [`RelayedCatchUp`] needs it in the
-//! whole cluster.
 
 use anser_model::ring::{DcName, Record};
 use anser_model::{Key, KeyspaceName, Level, NodeId, PartitionId, RingVersion};

@@ -149,15 +149,14 @@ pub enum Gossip {
     /// The reply to `Join`.
     JoinReply(JoinReply),
     /// Confirms that a majority of each key's replicas has fetched all that the sender stores. Sent to the
-    /// proposer of the next record. Needs [`Confirmations`](crate::Capability::Confirmations).
+    /// proposer of the next record.
     HandedOff {
         /// The sender's data directory.
         directory: DirectoryId,
         /// The ring version that asked for the confirmation.
         asked_at: RingVersion,
     },
-    /// Takes back a `Join`, and asks that the sender's key be removed. Reply: `JoinReply`. The receiver needs
-    /// [`Operations`](crate::Capability::Operations).
+    /// Takes back a `Join`, and asks that the sender's key be removed. Reply: `JoinReply`.
     Withdraw(Box<JoinRequest>),
 }
 

@@ -167,13 +167,11 @@ pub enum SyncReply {
     /// The live members to which the sender cannot connect, repeated while there are any and sent once more
     /// afterwards. Goes to every member's syncer.
     Cut(CutReport),
-    /// The sender's open holes and quarantined directories, repeated like `Cut`. Needs
-    /// [`crate::Capability::DamageRecovery`].
+    /// The sender's open holes and quarantined directories, repeated like `Cut`.
     Damage(Box<DamageReport>),
-    /// The sender's clients whose certificates expire soon, repeated like `Risks`. Needs
-    /// [`crate::Capability::Operations`].
+    /// The sender's clients whose certificates expire soon, repeated like `Risks`.
     ExpiringClients(Vec<ExpiringClient>),
-    /// Asks a node of the same data centre to catch up. Needs [`crate::Capability::SiteReturn`].
+    /// Asks a node of the same data centre to catch up.
     CatchUpWanted(Box<RelayedCatchUp>),
     /// The answer of a node that has caught up. Other nodes send none.
     CaughtUp {

@@ -161,12 +161,12 @@ mod tests {
     #[test]
     fn upgraded_node_accepts_an_older_leave_command_but_no_older_peer() {
         let local =
-            HelloValidator { cluster_name: "prod", cluster: None, me: node(1), min_version: Version::SIX };
+            HelloValidator { cluster_name: "prod", cluster: None, me: node(1), min_version: Version::SEVEN };
         let holder =
             |id| Identity { cluster: "prod".into(), kind: Kind::Node, name: "n".into(), node: node(id) };
-        assert_eq!(local.check_version(&holder(1), Version::FIVE), Ok(()));
-        assert_eq!(local.check_version(&holder(1), Version::FOUR), Err(Rejection::OtherProtocol));
-        assert_eq!(local.check_version(&holder(2), Version::FIVE), Err(Rejection::OtherProtocol));
+        assert_eq!(local.check_version(&holder(1), Version::SIX), Ok(()));
+        assert_eq!(local.check_version(&holder(1), Version::FIVE), Err(Rejection::OtherProtocol));
+        assert_eq!(local.check_version(&holder(2), Version::SIX), Err(Rejection::OtherProtocol));
     }
 
     #[test]

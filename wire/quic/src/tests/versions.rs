@@ -22,13 +22,15 @@ const THIRD: &[Version] = &[Version::THREE, Version::TWO, Version::ONE];
 const FOURTH: &[Version] = &[Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
 /// The versions of release 0.5.0.
 const FIFTH: &[Version] = &[Version::FIVE, Version::FOUR, Version::THREE, Version::TWO, Version::ONE];
+/// The versions of release 0.6.0.
+const SIXTH: &[Version] = Version::ALL.split_at(1).1;
 const ALL: &[Version] = &Version::ALL;
 
 #[tokio::test]
 async fn nodes_negotiate_the_newest_common_version_in_either_direction() {
     let ca = TestCa::new("prod");
     for (ours, theirs, expected) in
-        [(ALL, ALL, Version::NEWEST), (ALL, FIFTH, Version::FIVE), (FIFTH, ALL, Version::FIVE)]
+        [(ALL, ALL, Version::NEWEST), (ALL, SIXTH, Version::SIX), (SIXTH, ALL, Version::SIX)]
     {
         let node = |name, versions| {
             Node::start(Settings::patient(ca.credentials(Kind::Node, name).with_versions(versions)))
@@ -51,7 +53,8 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
     let ca = TestCa::new("prod");
     for (client, node, expected) in [
         (ALL, ALL, Version::NEWEST),
-        (ALL, FIFTH, Version::FIVE),
+        (ALL, SIXTH, Version::SIX),
+        (SIXTH, ALL, Version::SIX),
         (FIFTH, ALL, Version::FIVE),
         (FOURTH, ALL, Version::FOUR),
         (THIRD, ALL, Version::THREE),
@@ -71,19 +74,19 @@ async fn clients_and_nodes_of_different_releases_interoperate() {
 #[tokio::test]
 async fn client_refuses_a_retired_node_and_names_the_release_that_it_needs() {
     let ca = TestCa::new("prod");
-    let node = Node::start(Settings::new(ca.credentials(Kind::Node, "a").with_versions(FOURTH)));
+    let node = Node::start(Settings::new(ca.credentials(Kind::Node, "a").with_versions(FIFTH)));
     let client = ClientEndpoint::new(ca.credentials(Kind::Client, "someone"));
     let error = client.connect(node.address(), TIMEOUT).await.err().unwrap();
-    assert!(error.to_string().contains("needs nodes of 0.5.0 or later, not 0.4.0"), "{error}");
+    assert!(error.to_string().contains("needs nodes of 0.6.0 or later, not 0.5.0"), "{error}");
 }
 
 #[tokio::test]
 async fn cluster_protocol_version_excludes_older_nodes_but_not_older_clients() {
     let ca = TestCa::new("prod");
     let settings = Settings::new(ca.credentials(Kind::Node, "a"));
-    settings.cluster.set_protocol_version(Version::SIX);
+    settings.cluster.set_protocol_version(Version::SEVEN);
     let a = Node::start(settings);
-    let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(FIFTH)));
+    let old = Node::start(Settings::new(ca.credentials(Kind::Node, "b").with_versions(SIXTH)));
     let words = Rejection::OtherProtocol.words();
     old.add_peer(&a);
     old.handle.send(vec![old.request(a.id, 1, 10)]);
@@ -121,6 +124,7 @@ async fn retired_node_is_refused_and_told_what_to_install_whichever_side_dials()
         (SECOND, "first install 0.3.0"),
         (THIRD, "first install 0.4.0"),
         (FOURTH, "first install 0.5.0"),
+        (FIFTH, "first install 0.6.0"),
     ] {
         for old_node_dials in [false, true] {
             let node = ca.node("a");

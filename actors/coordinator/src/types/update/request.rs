@@ -5,7 +5,7 @@ use crate::quorum::read::{QuorumRead, Scope};
 use crate::quorum::route::{KeyspaceInfo, Plan};
 use crate::quorum::timers::OpNumber;
 use crate::quorum::view::View;
-use crate::types::commands::{check_capabilities, check_limits};
+use crate::types::commands::check_limits;
 use crate::types::tracker::slow::WrittenUpdate;
 use alloc::boxed::Box;
 use anser_model::ring::{Blind, Conflicts};
@@ -55,7 +55,6 @@ impl RoutedUpdate {
         if request.retry {
             return Err(Failure::NotLinearizable);
         }
-        check_capabilities(&request.commands, view.protocol)?;
         check_limits(&request.commands, view.config.value_bytes_max)?;
         let supersedes =
             keyspace_info.blind == Blind::Supersede || keyspace_info.conflicts == Conflicts::LastWriteWins;

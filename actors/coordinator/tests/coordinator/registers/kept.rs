@@ -8,12 +8,6 @@ use anser_proto::Version;
 
 const TAKE: Command = Command::String(StringCommand::GetAndDelete);
 
-fn upgraded() -> Bank {
-    let mut bank = owned();
-    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SEVEN)));
-    bank
-}
-
 impl Bank {
     fn kept_request(&mut self) -> ExecuteRequest {
         let mut take = self.request(TAKE);
@@ -42,19 +36,8 @@ fn extension_is_refused_before_protocol_7() {
 }
 
 #[test]
-fn new_node_is_not_ready_for_an_extension_while_it_may_learn_the_protocol_version() {
-    let mut bank = owned();
-    let take = bank.kept_request();
-    assert_eq!(outcome(&bank.run_request(take)), Outcome::Failed(Failure::NotReady));
-
-    bank.pass(5_000_000);
-    let take = bank.kept_request();
-    assert_eq!(outcome(&bank.run_request(take)), Outcome::Failed(Objection::ExtensionUnsupported.into()));
-}
-
-#[test]
 fn retry_below_the_gc_floor_is_asked_for_a_later_timestamp() {
-    let mut bank = upgraded();
+    let mut bank = owned();
     bank.floor = Hlc::from_ms(WALL_MS + 5);
     let mut take = bank.kept_request();
     take.request.retry = true;
@@ -68,7 +51,7 @@ fn retry_below_the_gc_floor_is_asked_for_a_later_timestamp() {
 #[test]
 fn withheld_calls_wait_without_rounds_until_a_confirmation_overtakes_them() {
     const WITHHELD: usize = 100;
-    let mut bank = upgraded();
+    let mut bank = owned();
     let confirmation = bank.fill_share();
     for _ in 0..WITHHELD {
         let take = bank.kept_request();
@@ -85,7 +68,7 @@ fn withheld_calls_wait_without_rounds_until_a_confirmation_overtakes_them() {
 
 #[test]
 fn withheld_call_is_proposed_again_since_another_proposer_may_have_made_room() {
-    let mut bank = upgraded();
+    let mut bank = owned();
     let confirmation = bank.fill_share();
     let take = bank.kept_request();
     assert!(bank.run_request(take).is_empty());
@@ -97,7 +80,6 @@ fn withheld_call_is_proposed_again_since_another_proposer_may_have_made_room() {
 #[test]
 fn request_of_tombstone_gc_for_kept_replies_goes_to_the_usual_proposer() {
     let mut bank = Bank::with_proposers(3, [2, 1, 3]);
-    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SEVEN)));
     let request = ExecuteRequest { request: Request::confirming(Vec::new()), ..bank.request(Command::Get) };
     let shard = Address { node: node(1), role: Role::Replica, slot: 0 };
     let sent = bank.rig.ask(shard, Body::ForwardExecute(Box::new(request)));

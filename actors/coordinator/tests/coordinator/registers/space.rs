@@ -9,10 +9,9 @@ const DISK_FULL: Outcome = Outcome::Failed(Failure::DiskFull);
 const DELETE: Command = Command::Delete { condition: Condition::None };
 const RESERVE: &str = "accept from reserve";
 
-/// An owned key at protocol 7, whose proposer does not know yet that these replicas have no room.
+/// An owned key whose proposer does not know yet that these replicas have no room.
 fn with_low(replicas: &[u8]) -> Bank {
     let mut bank = owned();
-    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SEVEN)));
     bank.low = replicas.to_vec();
     bank
 }
@@ -97,8 +96,8 @@ fn move_runs_while_no_majority_has_room() {
 
 #[test]
 fn reserve_is_not_asked_for_before_protocol_7() {
-    let mut bank = owned();
-    bank.low = vec![2, 3];
+    let mut bank = with_low(&[2, 3]);
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
     bank.run_command(INCREMENT);
     bank.pass(500_000);
     assert!(bank.log.iter().all(|(_, kind)| *kind != RESERVE));
@@ -163,6 +162,7 @@ fn read_whose_round_meets_completely_full_disks_is_unavailable() {
     let mut bank = owned();
     bank.rival_writes(&[1], INCREMENT);
     // Before protocol 7, these refuse every proposal, like disks without a reserve.
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
     bank.low = vec![2, 3];
     let mut sent = bank.run_command(Command::Get);
     for _ in 0..ANSWER_US / 5_000 {

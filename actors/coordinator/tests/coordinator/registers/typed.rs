@@ -1,7 +1,7 @@
 //! Typed commands in a linearizable keyspace.
 
 use super::*;
-use anser_machine::{Event, Fact, Op};
+use anser_machine::Op;
 use anser_model::token::RevisionToken;
 use anser_model::types::operation::{
     Collection, Expiry, Image, KeyCommand, Kind, SetCommand, StreamCommand, StreamHeader, StreamRecord,
@@ -79,7 +79,7 @@ fn context_of_a_collection_has_its_revision_but_is_read_only() {
 }
 
 #[test]
-fn streams_need_an_upgraded_cluster_and_a_linearizable_keyspace() {
+fn streams_need_a_linearizable_keyspace() {
     let value = Value::Collection(Collection::stream([StreamRecord::Header(StreamHeader::default())]));
     let copy = Command::Key(KeyCommand::Write { value, expiry: Expiry::Never });
     let step = Command::from(TransactionCommand::Apply { guess: Image::default().digest() });
@@ -92,9 +92,6 @@ fn streams_need_an_upgraded_cluster_and_a_linearizable_keyspace() {
         let mut bank = Bank::new();
         let mut request = bank.request(Command::Get);
         request.request.commands = commands;
-        let early = refusal(&mut bank, request.clone());
-        assert!(matches!(early, Failure::BadContext(why) if why.contains("finish the upgrade")));
-        bank.rig.handle(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SIX)));
         let available = ExecuteRequest { keyspace: name_of("default"), ..request.clone() };
         assert_eq!(refusal(&mut bank, available), Failure::NotLinearizable);
         assert!(matches!(outcome(&bank.run_request(request)), Outcome::Executed(_)));

@@ -3,22 +3,14 @@
 use super::reading::{numbers, quorum, state_of};
 use super::{BANK, INVALID, answer, ask, reply, rig_of};
 use crate::rig::*;
-use anser_machine::{Event, Fact};
 use anser_model::{KeyState, PartitionId};
-use anser_proto::client::{Failure, Outcome};
 use anser_proto::feed::changes::{ChangeEntry, ChangeListing};
 use anser_proto::queries::pin::PinReply;
 use anser_proto::queries::range::Boundary;
 use anser_proto::queries::scan::KeyFingerprint;
 use anser_proto::queries::snapshot::{ExactSelection, ReadChanges, SnapshotReply, SnapshotRequest};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
-use anser_proto::{Body, Envelope, Version};
-
-fn upgraded() -> Rig {
-    let mut rig = rig_of(record(4));
-    rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
-    rig
-}
+use anser_proto::{Body, Envelope};
 
 fn changes() -> ReadChanges {
     ReadChanges {
@@ -49,7 +41,7 @@ fn respond(rig: &mut Rig, request: &Envelope, listing: ChangeListing) -> Vec<Env
 
 #[test]
 fn an_exact_page_has_the_highest_proposals_as_far_as_all_answers_reach() {
-    let mut rig = upgraded();
+    let mut rig = rig_of(record(4));
     let old = state_of(&[b"old"]);
     let new = state_of(&[b"old", b"new"]);
     let erased = KeyState::default();
@@ -73,7 +65,7 @@ fn an_exact_page_has_the_highest_proposals_as_far_as_all_answers_reach() {
 
 #[test]
 fn an_exact_page_needs_a_majority_of_continuous_pins() {
-    let mut rig = upgraded();
+    let mut rig = rig_of(record(4));
     let lists = ask(&mut rig, SnapshotRequest::ReadChanges(changes()));
     assert_eq!(respond(&mut rig, &lists[0], listing(&[])), []);
     assert_eq!(respond(&mut rig, &lists[1], ChangeListing { is_continuous: false, ..listing(&[]) }), []);
@@ -86,7 +78,7 @@ fn an_exact_page_needs_a_majority_of_continuous_pins() {
 
 #[test]
 fn an_exact_page_lists_the_old_replica_set_and_looks_up_in_both() {
-    let mut rig = upgraded();
+    let mut rig = rig_of(record(4));
     let mut moving = changes();
     moving.quorum.sets.extend(quorum(&[1, 2, 4]).sets);
     let lists = ask(&mut rig, SnapshotRequest::ReadChanges(moving));
@@ -96,12 +88,10 @@ fn an_exact_page_lists_the_old_replica_set_and_looks_up_in_both() {
 }
 
 #[test]
-fn an_exact_page_is_refused_if_it_is_invalid_or_a_member_is_older() {
+fn an_exact_page_is_refused_if_it_is_invalid() {
     let outside = ReadChanges { partition: PartitionId(16), ..changes() };
     let minority = ReadChanges { quorum: quorum(&[1]), ..changes() };
     for invalid in [outside, minority] {
-        assert_eq!(outcome(&ask(&mut upgraded(), SnapshotRequest::ReadChanges(invalid))), INVALID);
+        assert_eq!(outcome(&ask(&mut rig_of(record(4)), SnapshotRequest::ReadChanges(invalid))), INVALID);
     }
-    let sent = ask(&mut rig_of(record(3)), SnapshotRequest::ReadChanges(changes()));
-    assert_eq!(outcome(&sent), Outcome::Failed(Failure::NotReady));
 }

@@ -1,10 +1,8 @@
 //! The local executor: the read, the batch, replication, and failed versus unknown.
 
 use super::*;
-use anser_machine::{Event, Fact};
 use anser_model::Level;
 use anser_model::types::operation::{COMMANDS_MAX, Comparison, KeyCommand};
-use anser_proto::Version;
 use anser_proto::objection::Objection;
 
 #[test]
@@ -238,7 +236,6 @@ fn local_replica_gets_a_purge_at_level_all_whatever_the_rank_and_the_blind_rule(
 #[test]
 fn repeated_addition_to_a_sketch_waits_for_the_write_level() {
     let mut store = Store::new();
-    store.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
     let add = Command::String(StringCommand::AddToSketch(vec!["x".into()]));
     store.write_to(&[1], add.clone(), 0);
     let stores = store.start_until(add.clone(), "store");
@@ -247,19 +244,6 @@ fn repeated_addition_to_a_sketch_waits_for_the_write_level() {
 
     let sent = store.start_until(add, "store");
     assert_eq!((sent.len(), reply(&sent)), (1, Reply::Integer(0)), "equal replicas need no write");
-}
-
-#[test]
-fn sketches_are_refused_until_every_member_has_them() {
-    let mut store = Store::new();
-    let add = Command::String(StringCommand::AddToSketch(Vec::new()));
-    for command in [add.clone(), Command::String(StringCommand::MergeSketch(Bytes::new()))] {
-        let sent = store.start(command);
-        assert_eq!(sent.len(), 1);
-        assert!(matches!(failure(&sent), Failure::BadContext(why) if why.contains("0.6.0")));
-    }
-    store.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
-    assert_eq!(store.execute(add), Reply::Integer(1));
 }
 
 #[test]

@@ -9,16 +9,21 @@ const PATIENCE_US: u64 = 100_000;
 
 /// Node 3 is the executor, although a read would prefer node 2.
 fn store() -> Store {
-    Store::with_executors("default", 3, [3, 2, 1])
+    Store { rig: Rig::serving(record(3), 1 << 20), ..Store::with_executors("default", 3, [3, 2, 1]) }
+}
+
+/// Too large for an unread put, so that its `Set` is forwarded.
+fn value() -> Vec<u8> {
+    vec![b'v'; 17 << 10]
 }
 
 fn start_set(store: &mut Store) -> Vec<Envelope> {
-    store.start(set("v", Expiry::Never))
+    store.start(set(value(), Expiry::Never))
 }
 
 /// Runs a `Set` until it is forwarded to its executor.
 fn forward_set(store: &mut Store) -> Vec<Envelope> {
-    store.run_command(set("v", Expiry::Never))
+    store.run_command(set(value(), Expiry::Never))
 }
 
 /// Starts a `Set`, and returns its messages to node 3 undelivered.

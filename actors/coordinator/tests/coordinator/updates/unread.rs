@@ -1,22 +1,15 @@
 //! The unread put and the remote mint of a lone `Set`.
 
 use super::*;
-use anser_machine::{Event, Fact};
 use anser_model::Level;
 use anser_model::ring::DcName;
-use anser_proto::Version;
 
 const SILENCE_US: u64 = 25_000;
 const PATIENCE_US: u64 = 100_000;
 
-fn upgraded(mut store: Store) -> Store {
-    store.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
-    store
-}
-
 /// Node 3 is the executor, and node 1 the next one.
 fn store() -> Store {
-    upgraded(Store::with_executors("default", 3, [3, 1, 2]))
+    Store::with_executors("default", 3, [3, 1, 2])
 }
 
 fn set_v() -> Command {
@@ -49,20 +42,18 @@ fn set_needs_only_one_request_to_its_executor() {
 }
 
 #[test]
-fn old_clusters_distant_executors_and_other_coordinators_forward() {
+fn distant_executors_and_other_coordinators_forward() {
     let sites = record_of(3, |n| DcName::new(format!("dc{n}")).unwrap());
-    for mut store in [
-        Store::with_executors("default", 3, [3, 1, 2]),
-        upgraded(Store::in_ring("default", sites, [3, 1, 2])),
-        upgraded(Store::with_executors("default", 4, [3, 4, 2])),
-    ] {
+    for mut store in
+        [Store::in_ring("default", sites, [3, 1, 2]), Store::with_executors("default", 4, [3, 4, 2])]
+    {
         assert_eq!(labels(&store.run_command(set_v())), [(3, "forward_put")]);
     }
 }
 
 #[test]
 fn large_value_is_forwarded() {
-    let mut store = upgraded(Store { rig: Rig::serving(record(3), 1 << 20), ..store() });
+    let mut store = Store { rig: Rig::serving(record(3), 1 << 20), ..store() };
     let sent = store.run_command(set(vec![0_u8; 17 << 10], Expiry::Never));
     assert_eq!(labels(&sent), [(3, "forward_put")]);
 }

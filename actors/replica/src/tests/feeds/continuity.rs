@@ -29,14 +29,6 @@ fn check_horizons_after(bench: &mut Bench, ms: u64) {
 }
 
 #[test]
-fn feed_is_not_stored_before_the_cluster_supports_it() {
-    let mut bench = Bench::with_ring(config(1), FakeDisk::default(), with_feed(ring()));
-    assert_eq!(call(&mut bench, poll_request(None)), refused(Refusal::NotServing));
-    assert_eq!(bench.disk.saves, 0);
-    assert_eq!(bench.timer("feed horizons"), None);
-}
-
-#[test]
 fn poll_waits_until_its_numbers_are_durable() {
     let mut bench = started();
     assert_eq!(send(&mut bench, poll_request(None)).1, []);

@@ -42,7 +42,7 @@ fn a_block_that_is_readable_again_when_the_loss_is_accepted_loses_nothing() {
 
 #[test]
 fn an_io_error_in_a_sole_replica_is_reported_but_opens_no_hole_without_the_operator() {
-    let mut node = Node::filled(ring_of(1), SMALL_BYTES).upgraded();
+    let mut node = Node::filled(ring_of(1), SMALL_BYTES);
     for fails in [true, false, true] {
         node.bench.disk.refuses_blocks = fails;
         assert_eq!(node.get("k0").is_err(), fails);
@@ -57,7 +57,7 @@ fn an_io_error_in_a_sole_replica_is_reported_but_opens_no_hole_without_the_opera
 #[test]
 fn shards_with_unknown_lost_keys_get_everything_readable_back() {
     for (ring, bytes) in [(ring_of(1), LARGE_BYTES), (ring(), SMALL_BYTES)] {
-        let mut node = Node::filled(ring, bytes).upgraded();
+        let mut node = Node::filled(ring, bytes);
         node.purge("k1", 500);
         node.overwrite("k2", 501);
         node.put_locally("lost", &version(502, 10));
@@ -101,7 +101,7 @@ fn an_sstable_beneath_an_open_hole_is_not_repaired() {
 fn an_uncovered_register_promises_a_ballot_above_the_lost_one() {
     let mut ring = ring_of(1);
     ring.linearizable.insert(KEYSPACE);
-    let mut node = Node::empty(ring).upgraded();
+    let mut node = Node::empty(ring);
     let ballots = [WALL_MS - 10, WALL_MS + 10].map(|ms| Ballot { time: Hlc::from_ms(ms), owner: 2 });
     ballots.iter().for_each(|ballot| node.put_locally("k0", &Register::promise(*ballot).into()));
     node.lose_record(1);
@@ -115,7 +115,6 @@ fn an_uncovered_register_promises_a_ballot_above_the_lost_one() {
 fn an_accepted_rebuild_waits_for_a_replica_with_holes_even_while_that_restarts() {
     let mut node = Node::empty(ring());
     node.bench = Node::start(replacement_config(2), FakeDisk::default(), ring());
-    node.upgrade();
     assert_refused(node.bench.ask_page("k", None), Refusal::Lost);
     accept(&mut node, &[]);
     let with_hole = Body::Replicated(ReplicaReply::PartialPage { entries: Vec::new(), more: None });

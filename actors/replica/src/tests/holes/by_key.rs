@@ -1,4 +1,4 @@
-//! From protocol 6, a hole has only the damaged keys, and its sources count for each of them.
+//! A hole has only the damaged keys, and its sources count for each of them.
 
 use super::*;
 use crate::tests::rebuild::replacement_config;
@@ -19,7 +19,7 @@ fn a_bad_block_costs_only_the_keys_with_its_hashes() {
 
 #[test]
 fn hundreds_of_bad_blocks_make_few_holes_and_hide_no_other_key() {
-    let mut node = Node::filled(ring(), SMALL_BYTES).upgraded();
+    let mut node = Node::filled(ring(), SMALL_BYTES);
     // The SSTable is sparse, so a block has five of these keys in four chunks.
     (1000..2500).for_each(|number| node.put(&name(number), version(number, 3000)));
     node.flush();
@@ -37,12 +37,11 @@ fn hundreds_of_bad_blocks_make_few_holes_and_hide_no_other_key() {
 
 #[test]
 fn damage_that_is_reported_before_the_ring_opens_its_holes_before_the_shard_serves() {
-    let node = Node::filled(ring(), SMALL_BYTES).upgraded();
+    let node = Node::filled(ring(), SMALL_BYTES);
     let mut bench = Bench::cold(config(10), node.bench.disk.clone());
     bench.timeout();
     bench.read_back();
     bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![node.corrupt("k0")] });
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
     bench.adopt_ring();
     bench.check_directory(DirectoryTrust::Current);
     assert_eq!(bench.facts.last(), Some(&false));
@@ -68,7 +67,7 @@ fn only_the_keys_that_a_source_lacks_too_stay_in_the_hole() {
 fn a_source_names_only_the_wanted_keys_that_it_lacks_even_at_one_hash_position() {
     let mut ring = ring();
     ring.grouped.insert(KEYSPACE);
-    let mut node = Node::empty(ring).upgraded();
+    let mut node = Node::empty(ring);
     (1..).zip(["{g}a", "{g}b", "{g}c"]).for_each(|(counter, name)| node.put(name, version(counter, 10)));
     node.lose_record(0);
     node.restart();
@@ -84,7 +83,7 @@ fn a_source_names_only_the_wanted_keys_that_it_lacks_even_at_one_hash_position()
 
 #[test]
 fn the_other_sources_of_a_register_are_read_again_after_one_has_reported_its_loss() {
-    let mut node = Node::empty(ring_with_factor(5, 5)).upgraded();
+    let mut node = Node::empty(ring_with_factor(5, 5));
     node.put_locally("k0", &version(1, 10));
     node.lose_record(0);
     Arc::make_mut(&mut node.bench.ring).linearizable.insert(KEYSPACE);
@@ -119,14 +118,12 @@ fn an_empty_keyspace_with_one_replica_gets_no_hole() {
 }
 
 #[test]
-fn a_read_learns_only_of_a_hole_from_protocol_6() {
+fn a_read_tells_a_hole_from_a_wiped_replica() {
     let mut damaged = Node::filled(ring(), SMALL_BYTES);
     damaged.open_hole("k0");
     let mut wiped = Node::empty(ring());
     wiped.bench = Node::start(replacement_config(2), FakeDisk::default(), ring());
     for (mut node, refusal) in [(damaged, Refusal::Lost), (wiped, Refusal::NotServing)] {
-        assert_refused(node.bench.read("k0", ReadMode::Full), Refusal::NotServing);
-        node.upgrade();
         assert_refused(node.bench.read("k0", ReadMode::Full), refusal);
     }
 }

@@ -58,7 +58,7 @@ fn a_repair_waits_for_the_flush_of_writes_that_predate_the_hole() {
     // This write describes the entry in the block as the one that it supersedes.
     node.put(&neighbour, successor(&node.peers[&neighbour], 500, VersionBody::Value(noise(500, 10))));
     node.corrupt("k0");
-    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
+    node.bench.report_damage(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
     node.bench.serve_one();
     let is_flush = |request: &DiskRequest| matches!(request, DiskRequest::Flush { .. });
     let flush =
@@ -97,10 +97,10 @@ fn damage_to_the_fetched_keys_fetches_them_again() {
         node.flush();
     }
     let damage = node.corrupt("k0");
-    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
+    node.bench.report_damage(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
     assert_eq!(node.bench.replica.damaged_tables().len(), 2);
     // The remaining peer of the first attempt lacks the keys.
-    held.iter().for_each(|asked| drop(node.bench.answer(asked, page(Vec::new(), false))));
+    held.iter().for_each(|asked| drop(node.bench.answer(asked, last_reply(asked, Vec::new()))));
     node.heal();
     node.assert_healed();
 }
@@ -114,9 +114,9 @@ fn a_repair_that_predates_further_damage_closes_nothing() {
     let repair = CompactionInputs::Repair(node.bench.summary.repairs[0].clone());
     let damage = node.block_of(&other);
     let repaired = node.compact(&repair);
-    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
+    node.bench.report_damage(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
     node.bench.own(repaired);
-    assert_eq!((node.get(&other), node.bench.summary.holes_repaired), (Err(Refusal::NotServing), 0));
+    assert_eq!((node.get(&other), node.bench.summary.holes_repaired), (Err(Refusal::Lost), 0));
     node.heal();
     node.assert_healed();
 }
@@ -126,10 +126,10 @@ fn a_hole_outlives_a_compaction_that_had_read_its_block() {
     let mut node = Node::filled(ring(), SMALL_BYTES);
     let damage = node.block_of("k0");
     let replaced = node.compact(&CompactionInputs::Single(damage.sstable));
-    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
+    node.bench.report_damage(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
     node.put("k0", successor(&node.peers["k0"], 500, VersionBody::Value(noise(500, 10))));
     node.bench.own(replaced);
-    assert_eq!(node.get("k0"), Err(Refusal::NotServing));
+    assert_eq!(node.get("k0"), Err(Refusal::Lost));
     node.heal();
     node.assert_healed();
     let merged = node.compact(&CompactionInputs::Adjacent(node.sstables()));
@@ -160,7 +160,7 @@ fn a_compaction_that_lifts_entries_from_beneath_a_hole_leaves_no_error_in_the_tr
     });
 
     let damage = Damage { sstable: node.block_of(&other).sstable, part: anser_machine::DamagedPart::Index };
-    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
+    node.bench.report_damage(Feedback::GroupCorrupt { group: 0, damage: vec![damage] });
     // This write finds its key hidden, and so describes no entry that it supersedes.
     let neighbour = (1..KEYS).map(name).find(|name| node.partition(name) == node.partition("k0")).unwrap();
     node.overwrite(&neighbour, 502);

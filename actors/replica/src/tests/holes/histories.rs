@@ -36,8 +36,8 @@ enum Step {
     Fetch,
     Repair,
     Crash,
-    /// Raises the cluster protocol.
-    Upgrade,
+    /// The SSTables gain or lose the hashes of their keys.
+    ToggleKeyHashes,
     /// A crash loses one log record, or the log from there on.
     LoseLog {
         record: Index,
@@ -59,7 +59,7 @@ fn any_step() -> impl Strategy<Value = Step> {
         2 => Just(Step::Fetch),
         3 => Just(Step::Repair),
         1 => Just(Step::Crash),
-        1 => Just(Step::Upgrade),
+        1 => Just(Step::ToggleKeyHashes),
         2 => any::<(Index, bool)>().prop_map(|(record, is_key_known)| Step::LoseLog { record, is_key_known }),
     ]
 }
@@ -124,10 +124,10 @@ fn take(node: &mut Node, step: Step, counter: u64) {
         Step::Fetch => node.fetch(),
         Step::Repair => _ = node.repair(),
         Step::Crash => node.crash(),
-        Step::Upgrade => node.upgrade(),
+        Step::ToggleKeyHashes => node.bench.disk.has_key_hashes ^= true,
         Step::LoseLog { record, is_key_known } => {
             let disk = &node.bench.disk;
-            if disk.has_key_hashes && !disk.synced.is_empty() {
+            if !disk.synced.is_empty() {
                 let index = record.index(disk.synced.len());
                 let is_flushed = disk.synced[index].lsn <= node.store().manifest.flushed(0);
                 if is_key_known || is_flushed {

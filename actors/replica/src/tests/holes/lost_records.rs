@@ -1,12 +1,13 @@
 //! The holes of lost commit log records.
 
 use super::*;
+use crate::shard::ShardNotice;
 use anser_machine::Superseded;
 use anser_model::state::register::Ballot;
 use anser_proto::consensus::register::{RegisterAction, RegisterRequest};
 
 fn filled() -> Node {
-    Node::filled(ring(), SMALL_BYTES).upgraded()
+    Node::filled(ring(), SMALL_BYTES)
 }
 
 #[test]
@@ -61,7 +62,7 @@ fn a_superseded_lost_record_only_has_its_merkle_leaf_corrected() {
 fn a_lost_promise_keeps_its_key_from_voting_and_ends_the_writer_id() {
     let mut ring = ring();
     ring.linearizable.insert(KEYSPACE);
-    let mut node = Node::empty(ring).upgraded();
+    let mut node = Node::empty(ring);
     let ballot = Ballot { time: Hlc::from_ms(WALL_MS), owner: 2 };
     let action = RegisterAction::Prepare { ballot, known: Default::default() };
     let place = node.bench.place(&key("k0"));
@@ -69,7 +70,8 @@ fn a_lost_promise_keeps_its_key_from_voting_and_ends_the_writer_id() {
     node.ask(node.header(), prepare.clone());
     node.bench.replica.shard.status.writers.keep(place.partition, 7);
     // Any change of the status saves the writer ID.
-    node.upgrade();
+    node.bench.replica.shard.notify(ShardNotice::StatusChanged);
+    node.bench.pass_ms(0);
     node.bench.run_until_idle();
     node.lose_record(0);
     node.restart();
@@ -79,7 +81,7 @@ fn a_lost_promise_keeps_its_key_from_voting_and_ends_the_writer_id() {
 
 #[test]
 fn a_lost_hint_needs_no_source() {
-    let mut node = Node::empty(ring_of(8)).upgraded();
+    let mut node = Node::empty(ring_of(8));
     let assignment = node.bench.replica.shard.assignment.as_ref().unwrap();
     let hinted =
         (0..KEYS).map(name).find(|name| assignment.is_hinted(KEYSPACE, node.partition(name))).unwrap();

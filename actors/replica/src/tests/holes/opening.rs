@@ -66,7 +66,7 @@ fn a_hole_refuses_mints_and_listings_but_accepts_stores() {
     assert_eq!(node.ask(node.header(), listing), refused(Refusal::NotServing));
     let newer = successor(&node.peers["k0"], 500, VersionBody::Value(noise(500, 10)));
     node.put("k0", newer);
-    assert_eq!(node.get("k0"), Err(Refusal::NotServing), "one store does not fill the hole");
+    assert_eq!(node.get("k0"), Err(Refusal::Lost), "one store does not fill the hole");
 }
 
 #[test]
@@ -92,8 +92,10 @@ fn a_hole_is_saved_before_a_store_that_lacks_its_keys_is_logged_or_flushed() {
     node.corrupt("k0");
     node.bench.store("k0", &version(701, 10));
     let failure = node.bench.disk.serve_one().unwrap();
+    node.bench.own(failure);
+    let hashes = node.bench.disk.serve_key_hashes().unwrap();
     let mut out = Outbox::new();
-    node.bench.replica.handle(node.bench.now, Event::Own(failure), &mut out);
+    node.bench.replica.handle(node.bench.now, Event::Own(hashes), &mut out);
     let order = out.drain().filter_map(|effect| match effect {
         Effect::Send(sent) if sent.op.seq == unsynced && sent.body == refused(Refusal::Crashed) => {
             Some("refuse")
@@ -112,7 +114,7 @@ fn a_hole_is_saved_before_a_store_that_lacks_its_keys_is_logged_or_flushed() {
 fn no_memtable_is_flushed_before_its_hole_is_durable() {
     let mut node = Node::filled(ring(), SMALL_BYTES);
     node.put("unflushed", version(700, 10));
-    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![node.corrupt("k0")] });
+    node.bench.report_damage(Feedback::GroupCorrupt { group: 0, damage: vec![node.corrupt("k0")] });
     assert!(matches!(node.bench.disk.asked.make_contiguous(), [DiskRequest::Save { .. }]));
     node.bench.serve_one();
     assert!(matches!(node.bench.disk.asked.make_contiguous(), [DiskRequest::Flush { .. }]));
@@ -124,7 +126,7 @@ fn a_full_memtable_takes_no_writes_while_a_hole_is_being_recorded() {
     let mut config = config(10);
     config.limits.engine.memtable_bytes = 1;
     node.bench = Node::start(config, node.bench.disk.clone(), ring());
-    node.bench.own(Feedback::GroupCorrupt { group: 0, damage: vec![node.corrupt("k0")] });
+    node.bench.report_damage(Feedback::GroupCorrupt { group: 0, damage: vec![node.corrupt("k0")] });
     assert_eq!(node.bench.replica.shard.check_capacity(|| false), Ok(()));
 
     let place = node.bench.place(&key("k0"));
@@ -140,10 +142,10 @@ fn a_full_memtable_takes_no_writes_while_a_hole_is_being_recorded() {
 fn a_hole_serves_only_once_both_peers_are_read_and_that_is_durable() {
     let mut node = with_hole();
     let last = node.fetch_except(|asked| asked.to.node == member(3).node);
-    assert_eq!(node.get("k0"), Err(Refusal::NotServing));
+    assert_eq!(node.get("k0"), Err(Refusal::Lost));
     node.crash();
     assert!(!last.is_empty() && node.bench.summary.repairs.is_empty());
-    assert_eq!(node.get("k0"), Err(Refusal::NotServing), "the hole survives a restart");
+    assert_eq!(node.get("k0"), Err(Refusal::Lost), "the hole survives a restart");
 
     node.bench.pass_ms(0);
     let mut reads = 0;
@@ -152,7 +154,7 @@ fn a_hole_serves_only_once_both_peers_are_read_and_that_is_durable() {
     {
         reads += 1;
         if reads == 2 {
-            node.bench.answer(&asked, page(Vec::new(), false));
+            node.bench.answer(&asked, last_reply(&asked, Vec::new()));
         } else {
             node.answer(&asked);
             node.bench.run_until_idle();
@@ -160,7 +162,7 @@ fn a_hole_serves_only_once_both_peers_are_read_and_that_is_durable() {
         }
     }
     assert!(matches!(node.bench.disk.asked.back(), Some(DiskRequest::Save { .. })));
-    assert_refused(node.bench.read("k0", ReadMode::Full), Refusal::NotServing);
+    assert_refused(node.bench.read("k0", ReadMode::Full), Refusal::Lost);
     node.bench.run_until_idle();
     assert_eq!((reads, node.get("k0")), (2, Ok(node.peers["k0"].clone())));
 }
@@ -216,19 +218,7 @@ fn an_io_error_opens_a_hole_only_after_the_peers_have_shown_its_keys() {
 }
 
 #[test]
-fn a_sole_replica_opens_no_hole_at_protocol_five() {
-    let mut node = Node::filled(ring_of(1), SMALL_BYTES);
-    let (table, block) = node.corrupt("k0").block().unwrap();
-    let place = node.bench.place(&key("k0"));
-    let read = ReplicaRequest::ReadState { place, key: key("k0"), want: ReadMode::Digest };
-    assert_eq!(node.ask(Header::default(), read.clone()), refused(Refusal::DiskFailed));
-    node.store().flip_bit(table, block);
-    assert!(matches!(node.ask(Header::default(), read), Body::Replicated(ReplicaReply::Digest { .. })));
-    assert_eq!(node.bench.summary.holes_found, 0);
-}
-
-#[test]
-fn an_sstable_with_hundreds_of_bad_blocks_counts_as_lost() {
+fn hundreds_of_bad_blocks_do_not_cost_their_sstable() {
     let mut node = Node::empty(ring());
     (0..300).for_each(|number| node.put(&name(number), version(number + 1, 3000)));
     node.flush();
@@ -239,9 +229,9 @@ fn an_sstable_with_hundreds_of_bad_blocks_counts_as_lost() {
         matches!(&found, Feedback::GroupCorrupt { damage, .. } if damage.len() == 290),
         "one pass finds all"
     );
-    node.bench.own(found);
+    node.bench.report_damage(found);
     let [damaged] = node.bench.replica.damaged_tables() else { panic!() };
-    assert_eq!((damaged.is_index_lost, damaged.blocks.len()), (true, 256));
+    assert_eq!((damaged.is_index_lost, damaged.blocks.len()), (false, 290));
     node.heal();
     node.assert_healed();
 }

@@ -180,9 +180,13 @@ fn overlapping_holes_wait_and_alert_until_the_loss_is_accepted() {
     let mut node = with_hole();
     let partitions = node.bench.summary.hole_partitions.clone();
     let is_for_node_two = |asked: &Envelope| asked.to.node == member(2).node;
+    let with_lost_keys = |entries| {
+        let page = HolePage { entries, more: None, lacking: KeySet::all() };
+        Body::Replicated(ReplicaReply::HolePage(Box::new(page)))
+    };
     let answer_with_holes = |node: &mut Node, entries: &[PageEntry]| {
         for asked in node.fetch_except(is_for_node_two) {
-            node.bench.answer(&asked, partial(entries.to_vec(), None));
+            node.bench.answer(&asked, with_lost_keys(entries.to_vec()));
         }
         node.bench.run_until_idle();
         node.bench.pass_ms(1000);
@@ -192,14 +196,14 @@ fn overlapping_holes_wait_and_alert_until_the_loss_is_accepted() {
     let damaged = [member(2).node].into();
     let wait = HoleWait { state: HoleState::WaitsForAcceptLoss, damaged, ..HoleWait::default() };
     assert_eq!(node.bench.summary.hole_waits.values().next(), Some(&wait));
-    assert_eq!(node.get("k0"), Err(Refusal::NotServing));
+    assert_eq!(node.get("k0"), Err(Refusal::Lost));
 
     // Only node 2 has the newest version, outside its own hole.
     let newest = successor(&node.peers["k0"], 500, VersionBody::Value(noise(500, 10)));
     let entries = [node.bench.entry("k0", &newest)];
     // No earlier request may fetch it.
     for asked in node.fetch_except(is_for_node_two) {
-        node.bench.answer(&asked, partial(Vec::new(), None));
+        node.bench.answer(&asked, with_lost_keys(Vec::new()));
     }
     accept_loss(&mut node.bench, partitions, 3);
     (0..3).for_each(|_| answer_with_holes(&mut node, &entries));
@@ -349,11 +353,13 @@ fn a_replica_that_is_a_fallback_of_another_keyspace_does_not_read_itself() {
 }
 
 #[test]
-fn a_replica_that_becomes_the_only_one_with_an_open_hole_is_lost() {
+fn a_replica_that_becomes_the_only_one_with_an_open_hole_waits_for_an_operator() {
     let mut node = with_hole();
     node.bench.change_ring(Record { ring_version: RingVersion(2), ..ring_of(1) });
     node.fetch_except(|_| true);
     node.bench.pass_ms(1000);
-    assert_eq!(node.get("k0"), Err(Refusal::NotServing));
-    assert!(node.bench.summary.gone.iter().any(|tree| tree.partition == node.partition("k0")));
+    assert_eq!(node.get("k0"), Err(Refusal::Lost));
+    assert!(
+        node.bench.summary.damaged_sole_replicas.iter().any(|tree| tree.partition == node.partition("k0"))
+    );
 }

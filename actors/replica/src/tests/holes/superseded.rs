@@ -5,7 +5,7 @@ use anser_machine::DamagedPart;
 
 /// A shard whose newest SSTable has only keys 0 and 1, and that SSTable's block.
 fn with_two_overwrites(ring: Record) -> (Node, Damage) {
-    let mut node = Node::filled(ring, SMALL_BYTES).upgraded();
+    let mut node = Node::filled(ring, SMALL_BYTES);
     node.overwrite("k0", 500);
     node.overwrite("k1", 501);
     node.flush();
@@ -36,7 +36,7 @@ fn a_sole_replica_heals_superseded_entries_without_an_operator() {
 
 #[test]
 fn a_superseded_value_costs_nothing() {
-    let mut node = Node::empty(ring_of(1)).upgraded();
+    let mut node = Node::empty(ring_of(1));
     node.put("k0", version(1, LARGE_BYTES));
     node.flush();
     let sstable = node.sstables()[0];

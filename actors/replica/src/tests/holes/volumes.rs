@@ -10,7 +10,7 @@ const VOLUME_KEYS: u32 = 1 << 18;
 
 #[test]
 fn repeated_reports_of_many_sstables_take_one_save() {
-    let mut node = Node::filled(ring(), SMALL_BYTES).upgraded();
+    let mut node = Node::filled(ring(), SMALL_BYTES);
     let mut damage = Vec::new();
     for number in 0..20 {
         node.overwrite(&name(number), 500 + number);
@@ -31,7 +31,7 @@ fn repeated_reports_of_many_sstables_take_one_save() {
 
 #[test]
 fn as_many_keys_as_a_volume_has_are_restored_with_few_saves() {
-    let mut node = Node::empty(ring()).upgraded();
+    let mut node = Node::empty(ring());
     for number in 1..=VOLUME_KEYS {
         let position = StoreKey::before(PartitionId(0), KEYSPACE, KeyPosition(number << 8));
         let bytes = LossRecord::Key(HashedKey::of(&position).unwrap()).encode();
@@ -46,7 +46,7 @@ fn as_many_keys_as_a_volume_has_are_restored_with_few_saves() {
 
 #[test]
 fn a_lost_value_of_a_dropped_tree_needs_no_operator() {
-    let mut node = Node::filled(ring_of(1), LARGE_BYTES).upgraded();
+    let mut node = Node::filled(ring_of(1), LARGE_BYTES);
     let sstable = node.sstables()[0];
     let tree = TreeId { partition: node.partition("k0"), keyspace: KEYSPACE };
     let shard = &mut node.bench.replica.shard;

@@ -14,6 +14,8 @@ fn push(seq: u64) -> Request {
 #[test]
 fn collection_is_paged_popped_and_flushed_while_disk_space_is_low() {
     let mut bench = empty();
+    // From protocol 7 on, the proposer would have to ask for the reserve.
+    bench.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SIX)));
     // An older release has stored the list without pages.
     let unpaged = proposal(ballot(1), push(1));
     assert_eq!(unpaged.backing(), None);

@@ -8,7 +8,6 @@ use anser_model::types::operation::{
     TransactionId,
 };
 use anser_model::types::pages::{FlushId, PageId, PageKeys};
-use anser_proto::Version;
 
 const MIB: usize = 1 << 20;
 
@@ -34,10 +33,9 @@ impl Bench {
     }
 }
 
-/// A replica at protocol 7 whose space is low, with this much left for compaction.
+/// A replica whose space is low, with this much left for compaction.
 fn low(free_bytes: usize) -> Bench {
     let mut bench = empty();
-    bench.step(Event::Fact(Fact::ClusterProtocol(Version::SEVEN)));
     let space = DiskSpace { level: SpaceLevel::Low, free_bytes: free_bytes as u64 };
     bench.step(Event::Fact(Fact::DiskSpaceChanged(space)));
     bench
@@ -55,6 +53,7 @@ fn sized(seq: u64, bytes: usize) -> Register {
 #[test]
 fn vote_reports_low_space_from_protocol_7() {
     let mut old = empty();
+    old.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SIX)));
     old.set_space(SpaceLevel::Low);
     old.vote(prepare(ballot(1)));
     let reported = reply(RegisterReply::VotedWithoutRoom { promised: ballot(1), newer: None });

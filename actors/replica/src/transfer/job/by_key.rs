@@ -1,4 +1,4 @@
-//! Applies the source rule to each key of a hole, from protocol 6.
+//! Applies the source rule to each key of a hole.
 //!
 //! Invariant (I-192): a source counts as read for the keys outside its own holes, and as lost for the others.
 //! A key is restored as soon as its own sources suffice.

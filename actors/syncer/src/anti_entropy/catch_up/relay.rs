@@ -41,9 +41,6 @@ impl AntiEntropy {
         }
         let Some(record) = cx.local.record.clone() else { return false };
         let Some(me) = record.entry(&cx.local.id) else { return false };
-        if !self.may_relay_catch_ups {
-            return false;
-        }
         let local = record.roster.iter().filter(|entry| entry.dc == me.dc).map(|entry| entry.member.node);
         let mut nodes: Vec<NodeId> = local.filter(|node| is_alive(&self.members, node)).collect();
         let mut lagging = Vec::new();

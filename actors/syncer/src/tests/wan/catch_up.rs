@@ -2,7 +2,6 @@
 
 use super::*;
 use anser_model::KeyspaceName;
-use anser_proto::Version;
 use anser_proto::quorum::catch_up::CatchUpRequest;
 
 const TREES: usize = PARTITIONS as usize;
@@ -124,8 +123,6 @@ fn node_answers_for_its_site_once_a_majority_has_reported() {
     let is_question = |(_, notice): &(u8, SyncReply)| matches!(notice, SyncReply::CatchUpWanted(_));
     rig.has_caught_up(500, false);
     rig.finish_from(0);
-    assert!(!rig.ask_to_catch_up(500, false, true) && !rig.notices.iter().any(is_question));
-    rig.fact(Fact::ClusterProtocol(Version::SIX));
     assert!(!rig.ask_to_catch_up(500, false, true) && !rig.ask_to_catch_up(500, false, true));
     let (_, question) = rig.notices.iter().find(|sent| is_question(sent)).cloned().unwrap();
     assert_eq!(rig.recipients(&question), [2, 3]);

@@ -18,8 +18,6 @@ pub(super) struct MemberCertificate {
 /// A member's report, or the reason why there is none.
 pub(super) enum CertificateAnswer {
     Report(CertificateReport),
-    /// The member's release lacks the request.
-    OldRelease,
     /// The member did not answer this command.
     Unreachable(String),
     /// The member answers neither this command nor the other members.
@@ -51,7 +49,6 @@ impl CertificateAnswer {
                 RenewalState::Renewed => "renewed",
                 RenewalState::Failed(_) => "failed",
             },
-            CertificateAnswer::OldRelease => "old_release",
             CertificateAnswer::Unreachable(_) => "unreachable",
             CertificateAnswer::Down => "down",
         }
@@ -62,7 +59,6 @@ impl CertificateAnswer {
             CertificateAnswer::Report(CertificateReport { renewal: RenewalState::Failed(why), .. })
             | CertificateAnswer::Unreachable(why) => Some(why.as_str()),
             CertificateAnswer::Report(_) => None,
-            CertificateAnswer::OldRelease => Some("it runs a release before 0.6.0; upgrade it"),
             CertificateAnswer::Down => Some(
                 "it is down; if it misses a CA rotation, see \"A member that was off\" in \
                  deploy/docs/certificates.md",
@@ -162,7 +158,6 @@ mod tests {
             (report(RenewalState::Pending), false),
             (report(RenewalState::NoIssuer), false),
             (report(RenewalState::Failed("why".to_owned())), false),
-            (CertificateAnswer::OldRelease, false),
             (CertificateAnswer::Unreachable("why".to_owned()), false),
         ] {
             let state = answer.state();

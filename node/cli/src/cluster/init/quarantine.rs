@@ -2,21 +2,12 @@
 
 use super::admin_request;
 use anser_model::ring::NodeName;
-use anser_proto::Capability;
 use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_quic::ClientConnection;
 use anyhow::{Result, bail, ensure};
 
-/// Whether the node's release reports its quarantined directories, and refuses a new cluster beside them.
-pub fn is_guarded(connection: &ClientConnection) -> bool {
-    connection.version().supports(Capability::DamageRecovery)
-}
-
 /// The paths of the quarantined directories that a node reports.
 pub async fn list(connection: &ClientConnection, name: &NodeName) -> Result<Vec<String>> {
-    if !is_guarded(connection) {
-        return Ok(Vec::new());
-    }
     let label = format!("node {name}");
     let reply = admin_request(connection, &label, AdminRequest::DescribeQuarantine).await?;
     let AdminReply::Quarantined(paths) = reply else {

@@ -209,8 +209,6 @@ async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> 
         return Ok(Verdict::WatchFailed);
     }
     let answers = run_items(plan, fork).await?;
-    // The coordinator would refuse the whole batch, with the calls of other clients.
-    fork.writes().try_for_each(|write| plan.session.store().check_release(write))?;
     // A batch's workspace admits any key, so an undeclared one shows only after the evaluation.
     if !plan.may_add_keys && fork.key_besides(&plan.declared_keys()).is_some() {
         plan.check_added_key()?;

@@ -1,4 +1,4 @@
-//! Holds a node with a data directory of formats 6 to 10 until its [`RollCall`] ends, then converts it.
+//! Holds a node with a data directory of formats 6 to 11 until its [`RollCall`] ends, then converts it.
 //!
 //! Invariant: meanwhile only the network and the HTTP probes run. The node refuses all requests and changes
 //! no file, so the previous release can take over again.
@@ -90,7 +90,7 @@ pub(super) async fn convert_if_retired(config: &NodeConfig, credentials: Credent
     // The disk may have filled up during the wait.
     directory.check_space(reserve_bytes)?;
     directory.convert(ring.is_none())?;
-    tracing::info!("no known member runs a release before 0.5.0; converted the data directory to format 11");
+    tracing::info!("no known member runs a release before 0.6.0; converted the data directory");
     network.close().await;
     Ok(true)
 }
@@ -140,8 +140,8 @@ impl WaitingNode {
             return "converting the data directory".to_owned();
         }
         format!(
-            "the data directory has the format of a release before 0.5.0, and stays unchanged until every \
-             member runs 0.5.0 or later; waiting for {missing}; upgrade or start them and any member that \
+            "the data directory has the format of a release before 0.6.0, and stays unchanged until every \
+             member runs 0.6.0 or later; waiting for {missing}; upgrade or start them and any member that \
              joined while this node was down, or reinstall the previous release on this node"
         )
     }

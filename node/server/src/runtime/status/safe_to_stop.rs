@@ -53,7 +53,7 @@ fn health(facts: &Facts, node: &NodeId) -> (MemberHealth, &'static str) {
     let state = facts.peers.get(node).map_or(PeerState::Dead, |peer| peer.state);
     let condition = facts.conditions.get(node);
     let has_holes = facts.risks.get(node).is_some_and(|report| report.corruption.holes > 0);
-    // The damage report arrives sooner, but only from protocol 6.
+    // The damage report arrives sooner.
     let has_open_holes = facts.damage.get(node).is_some_and(|report| !report.holes.is_empty());
     if state == PeerState::Dead {
         (MemberHealth::Down, "is not responding")

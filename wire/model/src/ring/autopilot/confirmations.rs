@@ -98,8 +98,7 @@ impl Record {
     }
 
     /// Brings the confirmations of this record, the successor of `before`, up to date. `has_confirmed`
-    /// selects the members that have confirmed what `before` asks. Nodes before protocol 6 cannot decode the
-    /// result.
+    /// selects the members that have confirmed what `before` asks.
     pub fn track_confirmations(
         &mut self,
         before: &Record,

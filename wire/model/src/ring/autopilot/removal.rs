@@ -47,7 +47,7 @@ impl Record {
 
     /// Why a silent member must stay: it may have the last copy of a write that a quorum acknowledged.
     ///
-    /// Before protocol 6 no member is excluded, and none confirms. Every silent member is a partner then.
+    /// Until the member is excluded, none has confirmed. Every silent member is a partner then.
     pub fn held_removal(&self, node: &NodeId, is_silent: impl Fn(&NodeId) -> bool) -> Option<HeldRemoval> {
         let own = self.entry(node)?;
         let (partners, quorums) = self.confirmations.partners_of(&own.member).unwrap_or_else(|| {
@@ -81,8 +81,7 @@ impl Record {
         self.without_members(self.removable_members(is_expired, is_silent))
     }
 
-    /// Records `wall_ms` as the time of replacement of each replaced member that has none. Nodes before
-    /// protocol 5 cannot decode the result.
+    /// Records `wall_ms` as the time of replacement of each replaced member that has none.
     pub fn set_replacement_times(&mut self, wall_ms: u64) {
         for node in self.replaced_members().collect::<Vec<_>>() {
             self.replaced_at_ms.entry(node).or_insert(wall_ms);

@@ -71,8 +71,6 @@ pub enum SiteChange {
 pub struct HomeQuery {
     /// The request to send.
     pub request: CatchUpRequest,
-    /// Whether a live node that is too old for the request counts as caught up.
-    pub trusts_old_nodes: bool,
     phases: u64,
 }
 
@@ -250,7 +248,7 @@ impl SiteChoice {
             has_weak_writes: absence.has_weak_writes,
             is_for_site: false,
         };
-        Some(HomeQuery { request, trusts_old_nodes: !absence.has_written, phases: self.phases })
+        Some(HomeQuery { request, phases: self.phases })
     }
 
     /// Advances the return, after home has [confirmed](HomeQuery::is_confirmed_by) a query.

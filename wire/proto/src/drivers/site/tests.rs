@@ -207,12 +207,6 @@ fn sloppy_write_continues_the_return_with_the_fallback_nodes() {
 }
 
 #[test]
-fn only_a_client_without_writes_trusts_old_nodes() {
-    assert!(Rig::failed_over(SiteUse::LocalRead).query().trusts_old_nodes);
-    assert!(!Rig::failed_over(SiteUse::LocalWrite).query().trusts_old_nodes);
-}
-
-#[test]
 fn confirmation_needs_a_majority_of_the_home_replicas() {
     let query = Rig::returning().query();
     let confirms = |ids: [u8; 2], home: &str| {

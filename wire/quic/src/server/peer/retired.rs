@@ -1,4 +1,4 @@
-//! Reports a refused node of a release before 0.5.0, and tells that node which release to install.
+//! Reports a refused node of a release before 0.6.0, and tells that node which release to install.
 //!
 //! Those releases warn only of the rejections that they know, so they are refused with "other protocol". The
 //! only free text that they log, at level `debug`, is the close reason of a connection. The advice therefore

@@ -22,7 +22,7 @@ use anser_machine::{Count, UpdateCount};
 use anser_model::{Hlc, NodeId};
 use anser_proto::client::Failure;
 use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
-use anser_proto::{Body, Capability, Tick};
+use anser_proto::{Body, Tick};
 
 /// A larger value is forwarded after a complete read, since a refusal would send it twice.
 const VALUE_BYTES_MAX: usize = 16 << 10;
@@ -58,7 +58,6 @@ pub(super) fn is_eligible(update: &RoutedUpdate, executor: NodeId, view: &View) 
     let me = view.config.me;
     let is_met = |plan: &Plan| plan.need.as_ref().is_ok_and(|need| need.met_by(&[me, executor]));
     executor != me
-        && view.protocol.supports(Capability::RemoteMint)
         && update.write.is_current_replica(&me)
         && update.write.is_local(&executor)
         && is_met(&update.read)

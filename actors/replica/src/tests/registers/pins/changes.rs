@@ -6,7 +6,6 @@ use crate::tests::feeds::{changes, listing_request, lookup_request, poll};
 #[test]
 fn pin_has_the_changes_between_a_checkpoint_and_its_hold() {
     let mut bench = started(config(1));
-    bench.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SIX)));
     bench.change_ring(Record { feeds: [(KEYSPACE, 60_000)].into(), ..next_version(&bench.ring) });
     bench.fill(named(0..20), 1);
     let checkpoint = poll(&mut bench, None).checkpoint;

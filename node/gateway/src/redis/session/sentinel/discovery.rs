@@ -3,7 +3,6 @@
 use super::peers;
 use crate::redis::session::{PortKind, Session};
 use crate::store::NodeHealth;
-use anser_proto::Capability;
 use anser_proto::gateway::{GatewayRequest, RedisAddress};
 use anser_resp::{Frame, Protocol, SentinelQuery};
 use futures_util::StreamExt;
@@ -107,10 +106,7 @@ async fn sentinels(session: &Session) -> Frame {
     let store = session.store();
     let request = match session.port {
         PortKind::Redis => GatewayRequest::Describe,
-        PortKind::Sentinel if store.peers_support(Capability::SentinelPort) => {
-            GatewayRequest::DescribeSentinel
-        }
-        PortKind::Sentinel => return Frame::Array(Vec::new()),
+        PortKind::Sentinel => GatewayRequest::DescribeSentinel,
     };
     let mut answers: Vec<_> = peers::ask(store, peers::local(store), request).collect().await;
     answers.sort_by_key(|(peer, _)| *peer);
