@@ -73,6 +73,7 @@ enum Category {
 struct ClusterOptions {
     dcs: usize,
     nodes_per_dc: usize,
+    spares: usize,
     memtable_bytes: Option<usize>,
     /// The number of replicas in the linearizable keyspace, if there is one.
     linearizable: Option<usize>,
@@ -119,7 +120,7 @@ fn quiet_profile(options: &ClusterOptions) -> Profile {
         name: "scenario",
         dcs,
         nodes_per_dc: (nodes, nodes),
-        spares: 0,
+        spares: options.spares as u64,
         partitions: 8,
         clients: CLIENTS,
         keys: 1,

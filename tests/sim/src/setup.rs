@@ -36,7 +36,8 @@ pub fn roster(rng: &mut SimRng, dcs: usize, per_dc: usize) -> Vec<RosterEntry> {
 pub(crate) fn spares(seed: u64, first: usize, profile: &Profile) -> Vec<RosterEntry> {
     let drawn = SimRng::new(seed, "spares").below(profile.spares + 1);
     let dcs = if profile.is_unattended { profile.dcs } else { 1 };
-    let per_dc = if profile.is_unattended { profile.spares } else { drawn };
+    // A scenario, which has no random faults, names its spare nodes.
+    let per_dc = if profile.is_unattended || profile.faults.is_empty() { profile.spares } else { drawn };
     let mut rng = SimRng::new(seed, "spare nodes");
     let numbers = (first..).take(dcs * usize::try_from(per_dc).unwrap_or(0));
     numbers.map(|number| entry(&mut rng, number, dcs)).collect()

@@ -5,7 +5,8 @@
 //! - `cluster nodes=3 [dcs=1] [memtable=BYTES]` creates a cluster with `nodes` nodes per data centre.
 //!   `linearizable=3` adds a [register](super::registers) with three replicas, and `gc=on` starts
 //!   tombstone GC. `types=on` adds a [typed key](super::types). `indirect=lost` drops the probes around a
-//!   cut link, so that a silent proposer gets a rival instead of a detour.
+//!   cut link, so that a silent proposer gets a rival instead of a detour. `spares=1` adds a running node
+//!   that is no member.
 //! - `trace [clients] [nodes] [disks] [facts] [gossip] [Kind…]` selects the traced categories and message
 //!   kinds. Without arguments it selects all categories except gossip.
 //! - `advance 500ms` advances virtual time.
@@ -52,6 +53,7 @@
 //!
 //! Operator requests, sent to the first node named:
 //!
+//! - `change n1 join=n4` gives a spare node the addresses of the members, and adds it.
 //! - `change n1 drain=n4 keep=n3 remove=n2` drains a node, cancels a drain, or decommissions a node.
 //! - `change n1 remove-dead=n4` removes a node immediately, without moving its replicas first.
 //! - `change n1 without=n3,n4` abandons nodes permanently, even if they hold the voting majority.
@@ -64,9 +66,7 @@ use crate::actor::{COORDINATOR, MEMBERSHIP, replica_actor};
 use crate::disk::{CrashKeeps, DiskTask};
 use crate::job::{Job, Undo};
 use crate::kernel::MS;
-use crate::operator;
 use crate::oracle::NodeStore;
-use anser_model::ring::MemberChange;
 use anser_model::{Key, VersionBody};
 use anser_proto::client::ContextArg;
 use anser_storage::StoreKey;
@@ -95,6 +95,7 @@ fn cluster(named: &[&str]) -> Result<Scenario, String> {
         match word.split_once('=') {
             Some(("dcs", count)) => options.dcs = number(count)?,
             Some(("nodes", count)) => options.nodes_per_dc = number(count)?,
+            Some(("spares", count)) => options.spares = number(count)?,
             Some(("memtable", bytes)) => options.memtable_bytes = Some(number(bytes)?),
             Some(("linearizable", replicas)) => options.linearizable = Some(number(replicas)?),
             Some(("gc", "on")) => options.has_gc = true,
@@ -190,26 +191,6 @@ impl Scenario {
 
     pub(super) fn node(&self, name: &str) -> Result<usize, String> {
         self.names.index(name).ok_or(format!("unknown node {name}"))
-    }
-
-    fn change_members(&mut self, at: usize, named: &[&str]) -> Result<(), String> {
-        if let [word] = named
-            && let Some(names) = word.strip_prefix("without=")
-        {
-            let without = names.split(',').map(|name| self.node(name)).collect::<Result<Vec<_>, _>>()?;
-            operator::request_recovery(&mut self.world.cluster, at, &without);
-            return Ok(());
-        }
-        let change = |word: &&str| match word.split_once('=') {
-            Some(("drain", name)) => Ok((self.node(name)?, MemberChange::Drain)),
-            Some(("keep", name)) => Ok((self.node(name)?, MemberChange::Keep)),
-            Some(("remove", name)) => Ok((self.node(name)?, MemberChange::Remove)),
-            Some(("remove-dead", name)) => Ok((self.node(name)?, MemberChange::RemoveDead)),
-            _ => Err(format!("unknown argument {word}")),
-        };
-        let changes = named.iter().map(change).collect::<Result<Vec<_>, String>>()?;
-        operator::request_member_changes(&mut self.world.cluster, at, changes);
-        Ok(())
     }
 
     fn options(&self, named: &[&str]) -> Result<RequestOptions, String> {

@@ -1,12 +1,43 @@
-//! Scenario commands that create keyspaces and inspect the ring.
+//! Scenario commands that change and inspect the ring.
 
 use super::Scenario;
 use crate::operator::{self, TIMEOUT_MS};
-use anser_model::ring::{Change, DcName, Properties, Replicas};
+use anser_model::ring::{Change, DcName, MemberChange, Properties, Replicas, RosterEntry};
 use anser_model::{KeyspaceName, PartitionId};
 use std::collections::BTreeMap;
 
 impl Scenario {
+    pub(super) fn change_members(&mut self, at: usize, named: &[&str]) -> Result<(), String> {
+        if let [word] = named
+            && let Some(names) = word.strip_prefix("without=")
+        {
+            let without = names.split(',').map(|name| self.node(name)).collect::<Result<Vec<_>, _>>()?;
+            operator::request_recovery(&mut self.world.cluster, at, &without);
+            return Ok(());
+        }
+        if let [word] = named
+            && let Some(name) = word.strip_prefix("join=")
+        {
+            let joiner = self.node(name)?;
+            let cluster = &mut self.world.cluster;
+            let RosterEntry { member, dc, zone, weight, .. } = cluster.nodes[joiner].entry.clone();
+            operator::introduce(cluster, joiner);
+            let join = MemberChange::Join { member, dc, zone, weight };
+            operator::request_member_changes(cluster, at, vec![(joiner, join)]);
+            return Ok(());
+        }
+        let change = |word: &&str| match word.split_once('=') {
+            Some(("drain", name)) => Ok((self.node(name)?, MemberChange::Drain)),
+            Some(("keep", name)) => Ok((self.node(name)?, MemberChange::Keep)),
+            Some(("remove", name)) => Ok((self.node(name)?, MemberChange::Remove)),
+            Some(("remove-dead", name)) => Ok((self.node(name)?, MemberChange::RemoveDead)),
+            _ => Err(format!("unknown argument {word}")),
+        };
+        let changes = named.iter().map(change).collect::<Result<Vec<_>, String>>()?;
+        operator::request_member_changes(&mut self.world.cluster, at, changes);
+        Ok(())
+    }
+
     /// Asks node `at` for a keyspace; `named` holds its replication factors, such as `dc1=2`.
     pub(super) fn create_keyspace(&mut self, at: usize, name: &str, named: &[&str]) -> Result<(), String> {
         let factor = |word: &&str| {
