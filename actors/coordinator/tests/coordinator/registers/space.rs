@@ -189,8 +189,8 @@ fn late_refusals_of_earlier_copies_do_not_show_that_a_reserve_has_run_out() {
     let mut copies = bank.start(INCREMENT);
     // The slow voters answer only after the proposal has been sent twice.
     copies = bank.run(copies, |(node, _)| node != 1);
+    assert!(bank.start(DELETE).is_empty());
     copies.extend(bank.rig.pass(250_000));
-    copies.extend(bank.start(DELETE));
     let (first, second) = copies.split_at(2);
     assert!(bank.finish(first.to_vec()).is_empty());
     assert_eq!(labels(&bank.rig.pass(100_000)), [(3, RESERVE), (2, RESERVE)]);

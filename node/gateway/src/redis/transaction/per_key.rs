@@ -69,7 +69,6 @@ pub(super) struct Shares<'a> {
     shares: Vec<Share>,
     /// Each key's position in `shares`.
     positions: HashMap<Option<Key>, usize>,
-    /// The number of items in all shares.
     added: usize,
 }
 
