@@ -13,12 +13,12 @@ mod keys;
 mod pages;
 mod peeks;
 mod probes;
-mod relayed;
 mod snapshots;
 
 use crate::config::Config;
 use crate::consensus::Registers;
 use crate::consensus::pages::refuse_pages;
+use crate::indirect;
 use crate::pubsub::Channels;
 use crate::queries::scan::PageRequest;
 use crate::queries::snapshot::release_uncounted;
@@ -36,6 +36,7 @@ use alloc::vec::Vec;
 use anser_machine::{Count, DirectoryTrust, Event, Fact, Machine, Now, Op, Outbox};
 use anser_model::types::operation::Command;
 use anser_proto::client::{ClientRequest, Outcome};
+use anser_proto::indirect::{Content, Indirect};
 use anser_proto::queries::pin::PinReply;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
@@ -215,6 +216,21 @@ impl Coordinator {
             }
             (_, body) if body.is_request() => requester.refuse(Refusal::NotAllowed, &self.view, out),
             _ => {}
+        }
+    }
+
+    /// Passes a message that has bypassed a cut link to the registers or the channels.
+    fn on_indirect(&mut self, sender: Requester, message: Box<Indirect>, now: Now, out: &mut Outbox) {
+        let cx = &mut Cx { view: &mut self.view, now, out };
+        let Some((path, content)) = indirect::receive(sender.address.node, message, sender.deadline, cx)
+        else {
+            return;
+        };
+        match content {
+            Content::Probe => path.reply(Content::ProbeAck, cx),
+            Content::ProbeAck => self.registers.on_indirect_ack(path),
+            Content::Broadcast(batch) => self.channels.on_relayed_batch(path, batch, cx),
+            Content::Received(next) => self.channels.on_relayed_ack(path, next, cx),
         }
     }
 

@@ -16,7 +16,6 @@
 //! A state with cells is erased only if nothing is left of them but spent shares (I-44). Any other dead one
 //! is first purged by an update on all replicas. A later run erases it.
 
-mod gauges;
 mod preparation;
 mod run;
 mod scan;
@@ -30,7 +29,7 @@ use crate::shard::fence::Fence;
 use crate::shard::tombstones::is_dead;
 use crate::shard::{Shard, ShardNotice};
 use alloc::vec::Vec;
-use anser_machine::{Now, Outbox};
+use anser_machine::{Count, Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::{GcGeneration, Hlc, KeyState, NodeId};
 use anser_proto::quorum::sync::{SyncReply, SyncRequest};
@@ -38,13 +37,14 @@ use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
-use gauges::ExpiryGauges;
 use run::{Candidate, GcStage, REPLY_TIMEOUT_MS, ShardGcRun};
 use scan::TombstoneScan;
 use walk::ExpiryWalk;
 
 /// Maximum number of keys in one run.
 const RUN_KEYS_MAX: usize = 4096;
+/// Minimum interval between two reports of [`ExpiryGauges`]. Each visits every listed block of the SSTables.
+const REPORT_INTERVAL_MS: u64 = 5_000;
 
 /// The tombstone GC state of a shard.
 #[derive(Debug, Default)]
@@ -312,4 +312,41 @@ fn send(
 ) {
     let header = shard.requester(tree.partition, op, shard.epoch(tree), now.tick.plus_ms(REPLY_TIMEOUT_MS));
     nodes.into_iter().for_each(|node| Shard::send(header, node, request.clone(), out));
+}
+
+/// The last report of a shard's stubs and expired bytes. The latter also grow with time, without any write.
+#[derive(Debug, Default)]
+struct ExpiryGauges {
+    next_at: Tick,
+    /// The engine's counter of changes to its SSTables.
+    generation: u64,
+    memtable_stubs: u64,
+    /// Whether the SSTables had values that were yet to expire.
+    is_expiring: bool,
+}
+
+impl ExpiryGauges {
+    fn due_at(&self, shard: &Shard) -> Option<Tick> {
+        let is_stale = self.is_expiring
+            || self.generation != shard.engine.generation()
+            || self.memtable_stubs != shard.engine.memtable_stubs();
+        is_stale.then_some(self.next_at)
+    }
+
+    fn report_if_due(&mut self, shard: &Shard, now: Now, out: &mut Outbox) {
+        if self.due_at(shard).is_some_and(|at| at <= now.tick) {
+            let expired = shard.engine.expired(now.wall_ms);
+            *self = ExpiryGauges {
+                next_at: now.tick.plus_ms(REPORT_INTERVAL_MS),
+                generation: shard.engine.generation(),
+                memtable_stubs: shard.engine.memtable_stubs(),
+                is_expiring: expired.future_bytes > 0,
+            };
+            out.count(Count::Expired {
+                shard: shard.config.shard,
+                stubs: expired.stubs,
+                bytes: expired.bytes,
+            });
+        }
+    }
 }

@@ -4,7 +4,6 @@
 //! outlives the command.
 
 mod child;
-mod disk_space;
 mod follow;
 mod keyspaces;
 mod layout;
@@ -24,6 +23,7 @@ use crate::cluster::{failover_advice, init};
 use crate::{output, parse, version};
 use anser_client::{Client, HostProfile};
 use anser_model::KeyspaceName;
+use anser_node::config::ByteSize;
 use anser_node::http;
 use anyhow::{Context, Result, bail};
 use startup::StartupProgress;
@@ -362,7 +362,7 @@ pub async fn run(args: DevArgs) -> Result<()> {
     }
     summary::print(&cluster, &args)?;
     if let Some(process) = cluster.processes.first() {
-        disk_space::warn_if_low(process).await;
+        warn_if_disk_is_low(process).await;
     }
     advise_on_failover(&cluster.layout).await;
     version::note_if_unoptimized();
@@ -377,4 +377,46 @@ pub async fn run(args: DevArgs) -> Result<()> {
     }
     output::note(&format!("stopping {} nodes", cluster.processes.len()));
     cluster.stop().await
+}
+
+/// Prints a warning if the node has less free space than its reserve.
+async fn warn_if_disk_is_low(process: &NodeProcess) {
+    let Ok((200, page)) = http::get(process.plan().http, "/metrics").await else { return };
+    if let Some((free, reserve)) = shortage(&page) {
+        output::note(&format!(
+            "writes are refused: only {free} is free on the disk of {}, and each node reserves {reserve}; \
+             free some space, or lower ANSER_LIMITS_DISK_RESERVE and ANSER_LIMITS_MEMORY",
+            process.plan().directory.display()
+        ));
+    }
+}
+
+/// The free space and the reserve from a metrics page, if the free space is below the reserve.
+fn shortage(metrics: &str) -> Option<(ByteSize, ByteSize)> {
+    let gauge = |name: &str| {
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+        value.parse::<f64>().ok().map(|value| value as u64)
+    };
+    let free = gauge("anser_disk_free_bytes")?;
+    let reserve = gauge("anser_disk_reserve_bytes")?;
+    (free < reserve).then_some((ByteSize(free), ByteSize(reserve)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn less_than_the_reserve_is_a_shortage() {
+        let page = |free: u64| {
+            format!(
+                "# TYPE anser_disk_free_bytes gauge\nanser_disk_free_bytes {free}\n\
+                 anser_disk_reserve_bytes 268435456\n"
+            )
+        };
+        assert_eq!(shortage(&page(100 << 20)), Some((ByteSize(100 << 20), ByteSize(256 << 20))));
+        assert_eq!(shortage(&page(256 << 20)), None);
+        assert_eq!(shortage(&page(1 << 30)), None);
+        assert_eq!(shortage(""), None);
+    }
 }

@@ -4,7 +4,6 @@
 //! file, line and key.
 
 mod api;
-mod disk_capacity;
 mod environment;
 mod paths;
 mod raw;
@@ -21,7 +20,7 @@ pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
 pub use timers::TestingTimers;
 
-use crate::disk::CommitLog;
+use crate::disk::{CommitLog, Space};
 use crate::duration::OrOff;
 use crate::platform;
 use anser_coordinator::CoordinatorPool;
@@ -33,8 +32,14 @@ use environment::Variable;
 use raw::Raw;
 use std::ffi::OsString;
 use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+/// Maximum depth of the subdirectories that count towards a data directory's size.
+const DIRECTORY_DEPTH_MAX: u32 = 4;
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
 
 /// The minimum of `[limits] memory`.
 pub const MEMORY_BYTES_MIN: u64 = 128 << 20;
@@ -327,7 +332,25 @@ fn check_rebalance_bandwidth(size: ByteSize) -> Result<u64, String> {
 /// disk when writes stop, and memory beyond the disk's capacity is useless.
 fn default_memory_bytes(data_dir: &Path) -> u64 {
     let all = platform::available_memory_bytes();
-    (all.min(disk_capacity::bytes(data_dir)) / 4).max(MEMORY_BYTES_MIN)
+    (all.min(disk_capacity_bytes(data_dir)) / 4).max(MEMORY_BYTES_MIN)
+}
+
+/// Free space plus the space that `data_dir` already uses. The directory need not exist.
+fn disk_capacity_bytes(data_dir: &Path) -> u64 {
+    let from_here = Path::new(".").join(data_dir);
+    let space = from_here.ancestors().find_map(|dir| Space::of(dir).ok());
+    space.map_or(u64::MAX, |space| space.free_bytes.saturating_add(used_bytes(data_dir, DIRECTORY_DEPTH_MAX)))
+}
+
+/// The disk space used by the files in `dir`.
+fn used_bytes(dir: &Path, depth: u32) -> u64 {
+    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
+    let taken = entries.map(|entry| match entry.metadata() {
+        Ok(of) if of.is_dir() && depth > 0 => used_bytes(&entry.path(), depth - 1),
+        Ok(of) if of.is_file() => of.blocks().saturating_mul(STAT_BLOCK_BYTES),
+        Ok(_) | Err(_) => 0,
+    });
+    taken.sum()
 }
 
 #[cfg(test)]

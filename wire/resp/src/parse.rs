@@ -7,7 +7,6 @@ pub(crate) mod algebra;
 pub(crate) mod bit_fields;
 pub(crate) mod compound;
 pub(crate) mod connection;
-mod empty_key;
 pub(crate) mod expiry;
 pub(crate) mod hash;
 pub(crate) mod key;
@@ -27,17 +26,28 @@ pub(crate) mod stream_read;
 pub(crate) mod string;
 
 use crate::action::Action;
-use crate::combine::{Combination, Combine};
+use crate::combine::{Combination, Combine, OmittedParts};
 use crate::errors::{self, error};
 use crate::frame::Frame;
 use crate::number;
 use crate::render::{Deferred, Render, Shape};
 use anser_model::Key;
+use anser_model::key::{BadKey, VALUE_BYTES_MAX};
 use anser_model::types::operation::{
-    Command, KeyCommand, Kind, ListCommand, MapCommand, Rejection, SetCommand, SortedSetCommand,
-    StringCommand,
+    Command, Environment, KeyCommand, Kind, ListCommand, MapCommand, Rejection, Reply, Revision, SetCommand,
+    SortedSetCommand, StringCommand, apply,
 };
 use bytes::Bytes;
+
+/// No reply for an absent key depends on these values.
+const ABSENT_KEY_ENVIRONMENT: Environment = Environment {
+    next_revision: Revision(1),
+    now_ms: 0,
+    default_ttl_ms: None,
+    writer: 0,
+    value_bytes_max: VALUE_BYTES_MAX,
+    can_page: false,
+};
 
 /// The result of a parser.
 pub(crate) type Parsed = Result<Action, Frame>;
@@ -92,7 +102,7 @@ impl<'a> Request<'a> {
     fn on_key_at(&self, position: usize, command: Command, shape: Shape) -> Parsed {
         let name = self.at(position)?;
         if name.is_empty() {
-            return Ok(Action::Reply(Render(shape).frame(empty_key::reply(&command)?)));
+            return Ok(Action::Reply(Render(shape).frame(empty_key_reply(&command)?)));
         }
         Ok(Action::Key { key: key(name)?, command, render: Render(shape) })
     }
@@ -134,10 +144,35 @@ impl<'a> Request<'a> {
 /// The same command on each key.
 fn on_keys(names: &[Bytes], command: Command, combination: Combination) -> Parsed {
     if names.iter().any(Bytes::is_empty) {
-        return empty_key::on_other_keys(names, &command, Combine(combination));
+        return on_other_keys(names, &command, Combine(combination));
     }
     let parts = names.iter().map(|name| Ok((key(name)?, command.clone()))).collect::<Result<_, Frame>>()?;
     Ok(Action::Keys { parts, combine: Combine(combination) })
+}
+
+/// The reply of a command on the empty key, which Redis allows. It cannot be stored, so it is always absent.
+///
+/// Invariant (I-277): a command that may store data under it is refused, and never silently dropped.
+fn empty_key_reply(command: &Command) -> Result<Reply, Frame> {
+    if command.stores_data() || command.creates_empty_stream() {
+        return Err(errors::limit(BadKey::Empty));
+    }
+    Ok(apply(command, None, &ABSENT_KEY_ENVIRONMENT).0)
+}
+
+/// The same command on several keys, of which only those with a name get a part.
+fn on_other_keys(names: &[Bytes], command: &Command, whole: Combine) -> Parsed {
+    let reply = empty_key_reply(command)?;
+    let is_omitted = names.iter().map(Bytes::is_empty).collect();
+    let combine = Combine(Combination::Omitting(Box::new(OmittedParts { whole, is_omitted, reply })));
+    let mut parts = Vec::new();
+    for name in names.iter().filter(|name| !name.is_empty()) {
+        parts.push((key(name)?, command.clone()));
+    }
+    if parts.is_empty() {
+        return Ok(Action::Reply(combine.frame(Vec::new())));
+    }
+    Ok(Action::Keys { parts, combine })
 }
 
 fn key(name: &Bytes) -> Result<Key, Frame> {

@@ -10,8 +10,6 @@
 //!
 //! Deliberately absent: load shedding, which would take the duration of a wait for overload.
 
-mod excerpts;
-
 use crate::quorum::failure::unmeetable;
 use crate::quorum::operation::Cx;
 use crate::quorum::requester::Requester;
@@ -19,19 +17,18 @@ use crate::quorum::route::{KeyspaceInfo, Plan};
 use crate::quorum::timers::{OpNumber, OpTimers};
 use crate::quorum::view::{Attempt, RequestHeader, View, answer_by};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{Count, TicketEnd};
-use anser_model::{Level, NodeId, RingVersion};
+use anser_model::{Key, Level, NodeId, RingVersion};
 use anser_proto::client::{Failure, Outcome};
 use anser_proto::objection::Objection;
 use anser_proto::queries::watch::{
-    Arm, Follow, FollowRequest, Following, POLL_INTERVAL_MS, SELECTION_BYTES_MAX, TICKET_LIFE_MS,
-    TICKETS_MAX, Ticket, WaitRequest, WatchSelection,
+    Arm, ChangesReply, Follow, FollowRequest, Following, JournalExcerpt, JournalPosition, POLL_INTERVAL_MS,
+    SELECTION_BYTES_MAX, TICKET_LIFE_MS, TICKETS_MAX, Ticket, WaitRequest, WatchSelection,
 };
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Refusal, Tick};
-use excerpts::Excerpts;
 
 /// How long a new ticket awaits the replicas' acknowledgements, beyond a round trip.
 const ARMING_MS: u64 = 100;
@@ -328,4 +325,44 @@ fn readable_replicas(view: &View, plan: &Plan) -> Vec<NodeId> {
         is_local_level && plan.replicas.iter().any(|replica| replica.local && !replica.is_incoming);
     let readable = plan.replicas.iter().filter(|replica| replica.local || !stays_local);
     readable.map(|replica| replica.node).filter(|node| !view.is_dead(node)).collect()
+}
+
+/// The replicas' excerpts from their journals, which a new ticket of a range collects for its client.
+///
+/// Invariant (I-83): the client gets a replica's new position only with all keys that precede it, or with the
+/// news that they are unknown.
+#[derive(Debug)]
+struct Excerpts {
+    replicas: Vec<(NodeId, Option<JournalPosition>)>,
+    /// `None` once a replica could not name its changes.
+    keys: Option<BTreeSet<Key>>,
+    /// The size of the answers.
+    bytes: usize,
+}
+
+impl Excerpts {
+    fn new(replicas: &[NodeId]) -> Excerpts {
+        let replicas = replicas.iter().map(|node| (*node, None)).collect();
+        Excerpts { replicas, keys: Some(BTreeSet::new()), bytes: 0 }
+    }
+
+    fn add(&mut self, from: NodeId, excerpt: &JournalExcerpt) {
+        let Some((_, position)) = self.replicas.iter_mut().find(|(node, _)| *node == from) else { return };
+        *position = Some(excerpt.position);
+        self.bytes += excerpt.payload_bytes();
+        match (&mut self.keys, &excerpt.keys) {
+            (Some(keys), Some(changed)) => keys.extend(changed.iter().cloned()),
+            _ => self.keys = None,
+        }
+    }
+
+    /// Omits a replica that serves no reads either.
+    fn omit(&mut self, from: NodeId) {
+        self.replicas.retain(|(node, _)| *node != from);
+    }
+
+    fn into_reply(self, ticket: Ticket, now_ms: u64) -> ChangesReply {
+        let keys = self.keys.map(|keys| keys.into_iter().collect());
+        ChangesReply { ticket, now_ms, replicas: self.replicas, keys }
+    }
 }

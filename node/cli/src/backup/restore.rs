@@ -5,7 +5,6 @@
 //! one; and files and repositories, unlike pipes, are verified completely before anything changes.
 
 mod access;
-mod consistency;
 mod keys;
 mod parts;
 mod point;
@@ -13,6 +12,7 @@ mod source;
 mod targets;
 
 use super::contents::{BackupContents, KeyCounts};
+use super::format::BackupSummary;
 use crate::access::operator_name;
 use crate::bulk::saved::SavedKeyspace;
 use crate::bulk::siblings::{self, KeyModel};
@@ -22,7 +22,6 @@ use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
 use access::AccessReport;
 use anser_client::{Client, HostProfile, KeyspaceName, Level};
-use consistency::Consistency;
 use indicatif::ProgressBar;
 use keys::{BackupKeys, RestoreCounts};
 use point::{KeyspacePoint, PointArgs};
@@ -406,5 +405,41 @@ impl RestoreArgs {
         }
         let failure = first_failure.clone();
         failure.map_or(Ok(()), |first| Err(first.at(format_args!("{failed} keys were not fully restored"))))
+    }
+}
+
+/// For each target of a linearizable keyspace, whether it got its keys from one snapshot.
+///
+/// Available keyspaces are left out: they have no transactions, and are never a snapshot.
+#[derive(Debug, Default)]
+struct Consistency(BTreeMap<KeyspaceName, bool>);
+
+impl Consistency {
+    /// Records that a keyspace of one file was restored. Several files together are no snapshot.
+    fn add(&mut self, target: &KeyspaceName, saved: &SavedKeyspace, summary: &BackupSummary) {
+        if saved.is_linearizable {
+            let is_snapshot = summary.is_snapshot(&saved.name) && !self.0.contains_key(target);
+            self.0.insert(target.clone(), is_snapshot);
+        }
+    }
+
+    fn snapshots(&self) -> Vec<&str> {
+        self.names(true)
+    }
+
+    fn scans(&self) -> Vec<&str> {
+        self.names(false)
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let line = |(name, is_snapshot): (&KeyspaceName, &bool)| match is_snapshot {
+            true => format!("keyspace {name} is from a snapshot"),
+            false => format!("keyspace {name} is not from one snapshot, and can hold part of a transaction"),
+        };
+        self.0.iter().map(line).collect()
+    }
+
+    fn names(&self, is_snapshot: bool) -> Vec<&str> {
+        self.0.iter().filter(|(_, found)| **found == is_snapshot).map(|(name, _)| name.as_str()).collect()
     }
 }

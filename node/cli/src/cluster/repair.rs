@@ -1,17 +1,20 @@
 //! `anser repair`: runs anti-entropy on all nodes and waits for it to finish.
 
-mod holes;
-
 use crate::ClientArgs;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, name_of, progress};
 use anser_client::{Client, ClusterReply, KeyspaceName, Repair, RepairError};
 use anser_model::NodeId;
-use holes::HoleWatch;
 use serde::Serialize;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// A repair that makes no progress for this long ends, if a hole is stuck.
+const STANDSTILL: Duration = Duration::from_secs(10);
+/// How long a finished repair waits for the holes that are being filled.
+const FILL_WAIT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `anser repair`.
 #[derive(Debug, clap::Args)]
@@ -142,4 +145,39 @@ fn text(cluster: &ClusterReply, repair: &Repair, seconds: f64, has_holes: bool) 
         "compared the replicas of {} partitions in {seconds:.1} s ({} comparisons): {found}",
         cluster.partitions, repair.compared
     )
+}
+
+/// Watches the holes in the keyspaces that are repaired. Anti-entropy cannot: the Merkle tree of a hole still
+/// includes the lost keys, so it either matches the other replicas, or is retried until the hole is filled.
+struct HoleWatch<'a> {
+    client: &'a Client,
+    cluster: &'a ClusterReply,
+    keyspace: Option<&'a KeyspaceName>,
+}
+
+impl HoleWatch<'_> {
+    /// Returns the members with holes, once the repair stands still beside a stuck hole.
+    async fn until_blocked(&self, latest: &RefCell<Repair>) -> BTreeSet<NodeId> {
+        let progress = || (latest.borrow().left, latest.borrow().repaired);
+        loop {
+            let before = progress();
+            tokio::time::sleep(STANDSTILL).await;
+            let holes = self.client.open_holes(self.cluster, self.keyspace).await;
+            if holes.is_stuck && progress() == before {
+                return holes.members;
+            }
+        }
+    }
+
+    /// Waits while the holes are being filled. Returns the members that still have some.
+    async fn until_filled(&self) -> BTreeSet<NodeId> {
+        let started = Instant::now();
+        loop {
+            let holes = self.client.open_holes(self.cluster, self.keyspace).await;
+            if holes.members.is_empty() || holes.is_stuck || started.elapsed() >= FILL_WAIT {
+                return holes.members;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
 }

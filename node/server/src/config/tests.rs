@@ -1,6 +1,8 @@
 //! Tests of configuration parsing, defaults and error messages.
 
-use super::{CommitLog, Conditional, LogFormat, NodeConfig};
+use super::{
+    CommitLog, Conditional, DIRECTORY_DEPTH_MAX, LogFormat, NodeConfig, disk_capacity_bytes, used_bytes,
+};
 use crate::duration::OrOff;
 use anser_gateway::config::{ChannelScope, Multi};
 use std::path::Path;
@@ -300,4 +302,15 @@ fn only_a_local_development_cluster_shares_the_address_of_the_console() {
     assert!(api("http", "127.0.0.1:80", "false").unwrap().is_none());
     assert!(api("http", "0.0.0.0:80", "true").unwrap().is_none());
     assert!(api("127.0.0.1:80", "127.0.0.1:80", "false").unwrap_err().contains("read-only"));
+}
+
+#[test]
+fn used_space_counts_as_capacity() {
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("data");
+    assert!(disk_capacity_bytes(&data) > 0, "the directory does not exist yet");
+    std::fs::create_dir_all(data.join("store/tables")).unwrap();
+    std::fs::write(data.join("store/tables/db"), vec![7; 1 << 20]).unwrap();
+    std::fs::File::open(data.join("store/tables/db")).unwrap().sync_all().unwrap();
+    assert!(used_bytes(&data, DIRECTORY_DEPTH_MAX) >= 1 << 20);
 }

@@ -6,7 +6,6 @@
 
 mod backlog;
 mod large;
-mod rounds;
 
 use crate::stream::content::FrameBytes;
 use crate::stream::queue::SendQueue;

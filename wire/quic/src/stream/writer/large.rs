@@ -3,12 +3,14 @@
 //! Invariant: streams finish in order. Streams that share a slow link evenly all finish late, so that none
 //! meets its deadline. Deliberately absent: resuming a message on another connection.
 
-use super::rounds::RoundMessage;
 use super::{QueueWriter, is_late, oldest_first};
 use crate::stream::queue::MessageHeader;
+use anser_model::{Key, KeyspaceId};
+use anser_proto::consensus::register::RegisterAction;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::quorum::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
-use anser_proto::{Body, Envelope, Refusal, Role, Tick};
+use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use bytes::Bytes;
 use quinn::{Connection, ConnectionError, SendStream, VarInt};
 use std::collections::VecDeque;
@@ -302,5 +304,44 @@ async fn or_never<F: Future>(future: Option<F>) -> F::Output {
     match future {
         Some(future) => future.await,
         None => pending().await,
+    }
+}
+
+/// Identifies a proposal, or a reply to a proposer, to recognize those that need not be sent.
+///
+/// A proposal is its key's whole state. A proposer repeats it while a replica is silent, and starts the next
+/// round once a quorum has voted. On a slow link, the repetitions and the proposals for a replica outside the
+/// quorum would form a backlog, which delays every later round. Consensus tolerates the loss of any message.
+#[derive(Debug, PartialEq, Eq)]
+struct RoundMessage {
+    from: Address,
+    to: Address,
+    op: OpId,
+    /// The key of a proposal; `None` for a reply.
+    proposed: Option<(KeyspaceId, Key)>,
+}
+
+impl RoundMessage {
+    /// `None` for any other message.
+    fn of(envelope: &Envelope) -> Option<RoundMessage> {
+        let proposed = match &envelope.body {
+            Body::Replicate(ReplicaRequest::Register(request)) => match request.action {
+                RegisterAction::Accept { .. } | RegisterAction::AcceptFromReserve { .. } => {
+                    Some((request.place.keyspace, request.key.clone()))
+                }
+                _ => return None,
+            },
+            Body::Replicated(ReplicaReply::Register(_)) => None,
+            _ => return None,
+        };
+        Some(RoundMessage { from: envelope.from, to: envelope.to, op: envelope.op, proposed })
+    }
+
+    /// Whether this is a later proposal of the same proposer, which ignores the votes on the `earlier` one.
+    fn supersedes(&self, earlier: &RoundMessage) -> bool {
+        self.proposed.is_some()
+            && self.proposed == earlier.proposed
+            && self.from == earlier.from
+            && self.op != earlier.op
     }
 }
