@@ -1,6 +1,6 @@
 //! The load generator of the test kit, and the keys and values that the benchmarks give it.
 
-pub use anser_testkit::load::{LoadResult, Pace, run, run_at};
+pub use anser_testkit::load::{LoadResult, Pace, open_loop, run, run_at};
 use bytes::Bytes;
 
 const VALUE_BYTES: usize = 100;

@@ -1,4 +1,6 @@
 //! Sends the requests of a scenario through many clients, and records every outcome.
+//!
+//! Deliberately absent: the timing of requests, which is up to [`load`].
 
 use super::phase::{Outcome, Sample};
 use super::pool::Pool;
@@ -83,17 +85,11 @@ impl Generator {
     /// Starts requests at a fixed rate for `time`, on random clients, however many are in flight. The SDK's
     /// timeout bounds their number.
     pub async fn open_loop(self: &Rc<Self>, per_second: f64, time: Duration, tasks: &mut JoinSet<()>) {
-        let pace = load::Pace::start(per_second);
-        let end = pace.due(0) + time;
-        for n in (0..).take_while(|n| pace.due(*n) < end) {
-            pace.wait(n).await;
+        let send = |due: Instant| {
             let generator = self.clone();
-            tasks.spawn_local(async move { generator.send(pace.due(n)).await });
-            while let Some(finished) = tasks.try_join_next() {
-                finished.unwrap();
-            }
-        }
-        tokio::time::sleep_until(end.into()).await;
+            async move { generator.send(due).await }
+        };
+        load::open_loop(per_second, time, tasks, send).await;
     }
 
     async fn send(&self, due: Instant) {

@@ -1,5 +1,5 @@
-//! Load generation for any store: closed loops, which keep a fixed number of operations in flight, and the
-//! schedule of an open loop, which starts them at a fixed rate.
+//! Load generation for any store: closed loops, which keep a fixed number of operations in flight, and open
+//! loops, which start them at a fixed rate.
 
 use futures_util::{StreamExt, stream};
 use hdrhistogram::Histogram;
@@ -78,6 +78,26 @@ pub async fn run_at(
         failed: u64::try_from(failures.len()).unwrap(),
         failure: failures.into_iter().next(),
     }
+}
+
+/// Starts operations at a fixed rate for `time`, however many are in flight. Each gets the time at which it
+/// was due. The unfinished ones stay in `tasks`, so that the next phase of a load can follow without a pause.
+pub async fn open_loop<F: Future<Output = ()> + 'static>(
+    per_second: f64,
+    time: Duration,
+    tasks: &mut JoinSet<()>,
+    operation: impl Fn(Instant) -> F,
+) {
+    let pace = Pace::start(per_second);
+    let end = pace.due(0) + time;
+    for n in (0..).take_while(|n| pace.due(*n) < end) {
+        pace.wait(n).await;
+        tasks.spawn_local(operation(pace.due(n)));
+        while let Some(finished) = tasks.try_join_next() {
+            finished.unwrap();
+        }
+    }
+    tokio::time::sleep_until(end.into()).await;
 }
 
 /// Runs `operations` with at most `outstanding` in flight, and returns their results in order of completion.
