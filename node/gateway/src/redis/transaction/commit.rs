@@ -52,7 +52,7 @@ pub(super) async fn across_keys(plan: &Plan<'_>) -> Result<Verdict, Failure> {
 }
 
 /// The commands of a plan that has no other items, if they fit one request.
-fn one_request(plan: &Plan<'_>) -> Option<Vec<Command>> {
+pub(super) fn one_request(plan: &Plan<'_>) -> Option<Vec<Command>> {
     let session = plan.session;
     if plan.items.len() + plan.watched.len() > session.service.limits.request_commands_max {
         return None;

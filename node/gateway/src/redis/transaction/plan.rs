@@ -139,8 +139,8 @@ pub(super) struct Plan<'a> {
     pub reply_bytes_max: usize,
     /// Whether a script may use keys that no item names. It may not while other plans of its block run.
     pub may_add_keys: bool,
-    /// Whether it is one of several plans of a block that runs per key.
-    pub is_partial: bool,
+    /// Whether a linearizable key keeps the verdict of its request, even if that hands over no data.
+    pub keeps_verdict: bool,
     /// No request starts after this time.
     pub start_by: Instant,
     /// A batch waits for locks, and restarts, for this much longer.
@@ -159,7 +159,7 @@ impl<'a> Plan<'a> {
             watched: Watched::new(),
             reply_bytes_max,
             may_add_keys: true,
-            is_partial: false,
+            keeps_verdict: true,
             start_by,
             lock_wait: LOCK_WAIT,
             overdue_since: None,

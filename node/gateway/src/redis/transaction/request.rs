@@ -17,7 +17,7 @@ pub(super) async fn send(
     let count = commands.len();
     let has_written = !commands.iter().all(Command::is_read);
     // The guard also marks the request as a block, whose verdict a linearizable key keeps (I-320).
-    let keeps_verdict = !plan.is_partial && plan.session.is_linearizable();
+    let keeps_verdict = plan.keeps_verdict && plan.session.is_linearizable();
     let returns_data = |command: &Command| command.reply_size() != ReplySize::Small;
     let needs_undo = has_written && (keeps_verdict || count > 1 || commands.iter().any(returns_data));
     let undo = KeyCommand::AllOrNothing { reply_bytes_max: plan.reply_bytes_max as u64 };

@@ -7,7 +7,7 @@
 //!
 //! A block that begins with deletes of keys or fields runs those that precede a push before the push. It
 //! clears the old state of its jobs, which a worker must not find. A block that moves jobs can have the same
-//! commands, so the deletes wait for as many additions as they can.
+//! commands, so the deletes wait for as many additions as they can, and commit the block to its pushes.
 
 use super::plan::Item;
 use anser_model::types::operation::{Command, KeyCommand};
@@ -44,6 +44,11 @@ impl WritePhase {
         WritePhase::Queues,
         WritePhase::Removals,
     ];
+
+    /// Whether its keys may get the IDs of jobs.
+    pub(super) fn may_push(self) -> bool {
+        matches!(self, WritePhase::Scripts | WritePhase::Queues)
+    }
 }
 
 /// The items of one key.

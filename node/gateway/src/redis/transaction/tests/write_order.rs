@@ -2,10 +2,12 @@
 
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
+use anser_model::types::operation::{Command, KeyCommand};
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::time::Duration;
+use tokio::time::Instant;
 
 const QUEUEING: [&str; 4] = ["RPUSH list a", "SADD set a", "ZADD sorted 1 a", "XADD stream * job a"];
 const COUNT_QUEUES: &str = "EXISTS list set sorted stream";
@@ -17,10 +19,21 @@ fn large_block(last: Request) -> Vec<Request> {
     QUEUEING.map(request).into_iter().chain(jobs).chain([last]).collect()
 }
 
+/// Whether a request is neither a read nor the check of a push.
+fn is_write(execute: &ExecuteRequest) -> bool {
+    let is_check = matches!(execute.request.commands[..], [Command::Key(KeyCommand::Require(None)), _]);
+    !execute.request.is_read() && !is_check
+}
+
+/// A large block that deletes `source`, and then pushes its job.
+fn moving_block() -> Vec<Request> {
+    [request("DEL source")].into_iter().chain(large_block(request("HSET c state queued"))).collect()
+}
+
 /// The keys of the writes since the last call, in the order in which they were sent.
 fn written_keys(client: &Client<'_>) -> Vec<String> {
     let key = |request: &ClientRequest| match request {
-        ClientRequest::Execute(execute) if !execute.request.is_read() => Some(execute.key.to_string()),
+        ClientRequest::Execute(execute) if is_write(execute) => Some(execute.key.to_string()),
         _ => None,
     };
     client.fake.batches.take().iter().flatten().filter_map(key).collect()
@@ -151,6 +164,55 @@ fn reads_do_not_decide_whether_a_block_begins_with_a_delete() {
             let written = written_keys(client);
             let position = |key: &str| written.iter().position(|written| written == key).unwrap();
             assert_eq!(position("job") < position("list"), deletes_first, "{written:?}");
+        });
+    }
+}
+
+#[test]
+fn leading_delete_does_not_run_if_a_push_would_fail() {
+    for failure in [Failure::DiskFull, Failure::Unavailable { needed: 2, alive: 1 }] {
+        let fault = move |execute: &ExecuteRequest| {
+            (execute.key.as_bytes() == "list" && execute.request.adds_data())
+                .then(|| Fault::Refusal(failure.clone()))
+        };
+        run_with_faults(fault, async |[mut client, ..], _| {
+            client.run("RPUSH source a").await;
+            assert!(client.exec(moving_block()).await.is_error());
+            assert_eq!(client.run("LLEN source").await, Frame::Integer(1));
+            assert_eq!(client.run(COUNT_QUEUES).await, Frame::Integer(0));
+        });
+    }
+}
+
+#[test]
+fn leading_delete_does_not_run_if_the_pushes_of_a_key_exceed_a_limit() {
+    run(async |[mut client, ..], _| {
+        client.run("RPUSH source a").await;
+        let push = format!("RPUSH list {}", "x".repeat(9 << 20));
+        let reply = client.exec(["DEL source", &push, &push].map(request)).await;
+        assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
+        assert_eq!(client.run("LLEN source").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn push_after_a_leading_delete_outwaits_a_fault() {
+    let unavailable = || Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 });
+    let faults: [fn() -> Fault; 3] = [|| Fault::Refusal(Failure::DiskFull), unavailable, || Fault::LostReply];
+    for (case, fault) in faults.into_iter().enumerate() {
+        let mut began = None;
+        let for_a_while = move |execute: &ExecuteRequest| {
+            let is_push = execute.key.as_bytes() == "list" && is_write(execute);
+            (is_push && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(12))
+                .then(fault)
+        };
+        run_with_faults(for_a_while, async |[mut client, ..], _| {
+            client.run("RPUSH source a").await;
+            let reply = client.exec(moving_block()).await;
+            let has_succeeded = matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error));
+            assert!(has_succeeded, "case {case}: {reply:?}");
+            assert_eq!(client.run("LLEN list").await, Frame::Integer(1), "case {case}");
+            assert_eq!(client.run("EXISTS source").await, Frame::Integer(0), "case {case}");
         });
     }
 }

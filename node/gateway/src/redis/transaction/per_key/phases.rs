@@ -1,0 +1,277 @@
+//! Commits the plans of a block that runs per key. The plans of a [phase](WritePhase) run concurrently.
+//!
+//! Invariants: each plan gets a part of the room for the block's reply, so that no reply of a write has to be
+//! dropped (I-64). A failure of one key fails the whole block, unless that would drop the data that another
+//! key has handed over (I-320).
+
+use super::{Answers, Share, Shares, pledge};
+use crate::cause::Cause;
+use crate::redis::outcome::JointResult;
+use crate::redis::session::{Session, Watched};
+use crate::redis::transaction::commit;
+use crate::redis::transaction::failure::Failure;
+use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
+use crate::redis::transaction::plan::{Item, ItemAnswer, Plan, Verdict};
+use crate::redis::transaction::write_order::{WriteOrder, WritePhase};
+use crate::store::StoreError;
+use anser_evaluator::Refusal;
+use anser_resp::Frame;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use tokio::time::Instant;
+
+const NOT_RUN_AFTER_FAILURE: &str = "not run, since a command on another key in its transaction has failed";
+
+/// The results of the plans of a block so far.
+pub(in crate::redis::transaction) struct Progress {
+    pub parts: JointResult,
+    /// The room that remains for replies.
+    pub free_bytes: usize,
+    /// The first refusal, or the reason why the rest of a failed block does not run.
+    pub refusal: Option<StoreError>,
+    /// Whether the client needs the single replies even if another key fails.
+    pub has_handed_over_data: bool,
+}
+
+/// A share that has no answers yet, and the place for them.
+type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
+
+impl Share {
+    /// Whether its answers may hold the only copy of data that it removes.
+    fn may_hand_over_data(&self) -> bool {
+        let mut has_read = false;
+        self.items.iter().any(|item| {
+            let Item::Command(_, command) = item else { return item.may_write() };
+            has_read |= command.is_read();
+            command.hands_over_data() || (has_read && !command.is_read())
+        })
+    }
+}
+
+impl Shares<'_> {
+    /// Runs one phase after another. The refusal of a write withholds all later phases.
+    pub(super) async fn commit_all(
+        &self,
+        order: WriteOrder,
+        progress: &mut Progress,
+        start_by: Instant,
+    ) -> Result<Vec<Answers>, Frame> {
+        let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
+        let mut deadline = Deadline::new(self.session, start_by);
+        let mut withheld = None;
+        let phases = order.phases(self.shares.iter().map(Share::key_items));
+        let has_leading_deletes = phases.contains(&WritePhase::LeadingDeletes);
+        for phase in WritePhase::ALL {
+            withheld = withheld.or_else(|| self.refused_write(&all).map(withheld_after));
+            if has_leading_deletes && phase == WritePhase::LeadingDeletes && withheld.is_none() {
+                match Box::pin(self.check_pushes(&phases, &mut deadline)).await {
+                    Ok(()) => {}
+                    Err(failure) if failure.is_refusal() => {
+                        let refusal = StoreError::from(failure);
+                        progress.refusal.get_or_insert_with(|| refusal.clone());
+                        withheld = Some(refusal);
+                    }
+                    Err(failure) => {
+                        progress.parts.record::<()>(false, Err(failure.into()));
+                        break;
+                    }
+                }
+            }
+            let pending = self.shares.iter().zip(&mut all);
+            let due = pending.zip(&phases).filter(|(_, own)| **own == phase).map(|(pending, _)| pending);
+            let is_pledged = has_leading_deletes && (phase == WritePhase::LeadingDeletes || phase.may_push());
+            if let Some(error) = &withheld {
+                due.for_each(|(_, place)| *place = Some(Err(error.clone())));
+            } else if self.commit_phase(due.collect(), is_pledged, progress, &mut deadline).await?.is_break()
+            {
+                break;
+            }
+        }
+        progress.finish(all)
+    }
+
+    /// The refusal of a share that would have written.
+    fn refused_write<'b>(&self, all: &'b [Option<Answers>]) -> Option<&'b StoreError> {
+        self.shares.iter().zip(all).find_map(|(share, answers)| match answers {
+            Some(Err(refusal)) if share.items.iter().any(Item::may_write) => Some(refusal),
+            _ => None,
+        })
+    }
+
+    /// Runs the plans of some shares. A reply's size is unknown beforehand, so the plans that start together
+    /// borrow the free room in proportion to their weights. A plan that exceeds its part has no effect.
+    ///
+    /// After a failure that is no refusal, it starts no further plan. It awaits the running ones, since the
+    /// block's error depends on whether one of them has written. It then breaks, as it does for a full reply.
+    async fn commit_phase(
+        &self,
+        mut waiting: VecDeque<Pending<'_>>,
+        is_pledged: bool,
+        progress: &mut Progress,
+        deadline: &mut Deadline<'_>,
+    ) -> Result<ControlFlow<()>, Frame> {
+        // The plans that need more than their part of the room. Each runs again, alone.
+        let mut postponed = VecDeque::new();
+        let mut running = FuturesUnordered::new();
+        let mut free_weight = WEIGHT_MAX;
+        let mut is_full = false;
+        let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
+        loop {
+            let starting = if is_full || progress.parts.has_failed() {
+                Vec::new()
+            } else {
+                take_next(&mut waiting, &mut postponed, free_weight)
+            };
+            let is_alone = running.is_empty() && starting.len() == 1;
+            let weight: usize = starting.iter().map(|(share, _)| share.weight).sum();
+            let room_bytes_per_weight = progress.free_bytes / weight.max(1);
+            let start_by = deadline.start_by();
+            free_weight -= weight;
+            for (share, place) in starting {
+                let room_bytes =
+                    if is_alone { progress.free_bytes } else { room_bytes_per_weight * share.weight };
+                progress.free_bytes -= room_bytes;
+                running.push(async move {
+                    let result = self.commit_share(share, room_bytes, is_pledged, start_by).await;
+                    (share, place, Attempt { result, room_bytes, is_alone, start_by })
+                });
+            }
+            let Some((share, place, attempt)) = running.next().await else { break };
+            free_weight += share.weight;
+            progress.free_bytes += attempt.room_bytes;
+            match attempt.result {
+                // The watched key is the only key of its block, so nothing has been written.
+                Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
+                Ok(Verdict::Committed { answers, has_written }) => {
+                    progress.parts.record(has_written, Ok(()));
+                    progress.has_handed_over_data |=
+                        has_written && self.session.is_linearizable() && share.may_hand_over_data();
+                    if progress.parts.has_written() {
+                        deadline.extend();
+                    }
+                    // The room for its errors is no longer needed.
+                    progress.free_bytes += share.reserved_bytes();
+                    let bytes = answers.iter().map(ItemAnswer::bytes).sum();
+                    // A single write with a short reply is sent without its room, and so may exceed it.
+                    is_full |= bytes > progress.free_bytes;
+                    progress.spend(self.session, bytes);
+                    *place = Some(Ok(answers.into_iter()));
+                }
+                // It has had no effect, and other plans have extended the deadline while it waited.
+                Err(Failure::Store(StoreError::WaitedTooLong)) if attempt.start_by < deadline.start_by() => {
+                    waiting.push_front((share, place))
+                }
+                Err(failure) if failure.lacks_room() && !attempt.is_alone => {
+                    postponed.push_back((share, place))
+                }
+                Err(failure) if failure.is_refusal() => {
+                    // With ample room, the plan has met a limit of its own, which says nothing about others.
+                    is_full |= failure.lacks_room() && attempt.room_bytes < ample_bytes;
+                    let error = StoreError::from(failure);
+                    progress.refusal.get_or_insert_with(|| error.clone());
+                    *place = Some(Err(error));
+                }
+                Err(failure) => {
+                    let error = StoreError::from(failure);
+                    progress.parts.record::<()>(false, Err(error.clone()));
+                    *place = Some(Err(error));
+                }
+            }
+        }
+        let must_stop = is_full || progress.parts.has_failed();
+        Ok(if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+
+    async fn commit_share(
+        &self,
+        share: &Share,
+        lent_bytes: usize,
+        is_pledged: bool,
+        start_by: Instant,
+    ) -> Result<Verdict, Failure> {
+        let room_bytes = lent_bytes + share.reserved_bytes();
+        let plan = Plan {
+            // The share of the scripts without a key must not see the writes of the watched key's share.
+            watched: if share.key.is_some() { self.watched.clone() } else { Watched::new() },
+            reply_bytes_max: room_bytes,
+            // Any other key may belong to a share that runs at the same time.
+            may_add_keys: false,
+            keeps_verdict: self.shares.len() == 1 || is_pledged,
+            ..Plan::new(self.session, &share.items, start_by)
+        };
+        let key = share.key.as_ref();
+        let verdict = match is_pledged {
+            true => Box::pin(pledge::fulfil(plan, key)).await?,
+            false => commit::on_key(&plan, key).await?,
+        };
+        match verdict {
+            // A request that only reads is sent without its room, since it can be refused afterwards.
+            Verdict::Committed { answers, has_written: false }
+                if answers.iter().map(ItemAnswer::bytes).sum::<usize>() > room_bytes =>
+            {
+                Err(Failure::Refused(Refusal::Replies))
+            }
+            verdict => Ok(verdict),
+        }
+    }
+}
+
+/// One run of a share's plan.
+struct Attempt {
+    result: Result<Verdict, Failure>,
+    room_bytes: usize,
+    /// Whether it had all the remaining room.
+    is_alone: bool,
+    start_by: Instant,
+}
+
+/// Removes the shares that start next, given the `weight` that the running ones leave free.
+fn take_next<'a>(
+    waiting: &mut VecDeque<Pending<'a>>,
+    postponed: &mut VecDeque<Pending<'a>>,
+    mut weight: usize,
+) -> Vec<Pending<'a>> {
+    // A postponed share needs all the room, so nothing starts until the running ones have ended.
+    if !postponed.is_empty() {
+        let is_idle = weight == WEIGHT_MAX;
+        return if is_idle { Vec::from_iter(postponed.pop_front()) } else { Vec::new() };
+    }
+    let mut taken = Vec::new();
+    while let Some((share, place)) = waiting.pop_front_if(|(share, _)| share.weight <= weight) {
+        weight -= share.weight;
+        taken.push((share, place));
+    }
+    taken
+}
+
+impl Progress {
+    /// Refuses the shares that have not run, unless the whole block has failed.
+    fn finish(&mut self, all: Vec<Option<Answers>>) -> Result<Vec<Answers>, Frame> {
+        let not_run = match self.parts.error() {
+            Some(error) if !self.has_handed_over_data => return Err(error),
+            Some(_) => StoreError::refused(Cause::Overloaded, NOT_RUN_AFTER_FAILURE),
+            // Without a failure, only a full reply keeps a share from running.
+            None => StoreError::from(Failure::Refused(Refusal::Replies)),
+        };
+        if self.parts.has_failed() || all.iter().any(Option::is_none) {
+            self.refusal.get_or_insert_with(|| not_run.clone());
+        }
+        Ok(all.into_iter().map(|answers| answers.unwrap_or_else(|| Err(not_run.clone()))).collect())
+    }
+
+    /// Accounts for a reply that is kept until the block ends.
+    pub(in crate::redis::transaction) fn spend(&mut self, session: &Session, bytes: usize) {
+        session.transaction_bytes.update(|held| held + bytes);
+        self.free_bytes = self.free_bytes.saturating_sub(bytes);
+    }
+}
+
+/// The error of the commands that do not run after the refusal of another key's write.
+fn withheld_after(refusal: &StoreError) -> StoreError {
+    StoreError::refused(
+        refusal.cause(),
+        "not run, since a write of another key in its transaction was refused",
+    )
+}
