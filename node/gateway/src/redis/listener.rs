@@ -26,6 +26,9 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 const LOG_TARGET: &str = "anser_gateway::listener";
 /// The time for running commands to be answered at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The part of that time in which the gateway still asks for the results of commands in doubt. The rest lets
+/// it report them as unknown, since a library may resend a command whose connection closes.
+const ASKING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The idle time after which TCP checks that the client's machine still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);
 /// The interval at which idle connections check that their login is still valid.
@@ -89,11 +92,21 @@ async fn run_connections(
         }
     }
     drop(arrivals);
-    if timeout(DRAIN_TIMEOUT, async { while tasks.join_next().await.is_some() {} }).await.is_err() {
+    drain(&service.clients, &mut tasks).await;
+    service.store.flush_confirmations().await;
+}
+
+/// Waits for the dismissed connections to answer their running commands.
+pub(super) async fn drain(clients: &Clients, tasks: &mut JoinSet<()>) {
+    let mut join_all = async || while tasks.join_next().await.is_some() {};
+    if timeout(ASKING_TIMEOUT, join_all()).await.is_ok() {
+        return;
+    }
+    clients.give_up();
+    if timeout(DRAIN_TIMEOUT - ASKING_TIMEOUT, join_all()).await.is_err() {
         let connections = tasks.len();
         tracing::warn!(target: LOG_TARGET, connections, "closing Redis connections with unanswered commands");
     }
-    service.store.flush_confirmations().await;
 }
 
 /// Deals new connections to the threads until `shutdown` completes. It then closes the ports, and dismisses

@@ -183,8 +183,8 @@ pub(crate) struct Session {
     confirmed: Cell<u8>,
     /// Cancelled when the client ends its input, or the node stops. Blocking pops then stop waiting.
     pub(crate) ending: CancellationToken,
-    /// Cancelled once the end of the input is known, or the node stops. Until then, the gateway asks for the
-    /// reply of a pop or a commit in doubt.
+    /// Cancelled once the end of the input is known, or a stopping node runs out of time. Until then, the
+    /// gateway asks for the reply of a pop or a commit in doubt.
     pub(crate) parted: CancellationToken,
     /// The targets of the running barrier.
     pub(crate) barrier_writes: RefCell<WriteSet>,

@@ -33,7 +33,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         if self.closing.is_none() && !self.socket.is_end_known() {
             return;
         }
-        if self.socket.is_end_known() || self.session.service.clients.is_stopping() {
+        if self.socket.is_end_known() || self.session.service.clients.has_given_up() {
             self.session.parted.cancel();
         }
         let has_finished =

@@ -23,7 +23,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use subscriber::Subscriber;
@@ -48,6 +48,8 @@ pub(crate) struct Clients {
     bytes_max: usize,
     /// The connections up to this ID must close.
     last_dismissed_id: AtomicU64,
+    /// Whether the stopping gateway has no time left to ask for the results of commands in doubt.
+    is_out_of_time: AtomicBool,
 }
 
 impl Clients {
@@ -246,6 +248,16 @@ impl Clients {
     /// Dismisses all connections, also later ones, because the gateway is stopping.
     pub(crate) fn stop(&self) {
         self.dismiss_up_to(EVERY_ID);
+    }
+
+    /// Ends the commands that are still in doubt, because the gateway is about to close their connections.
+    pub(crate) fn give_up(&self) {
+        self.is_out_of_time.store(true, SeqCst);
+        self.wake_all();
+    }
+
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.is_out_of_time.load(SeqCst)
     }
 
     /// Asks every open connection to answer its running commands and close.

@@ -7,6 +7,7 @@ use super::replicas::Replicas;
 use super::{Client, Setup, is_error, request};
 use crate::config::Config;
 use crate::redis::connection::RedisConnection;
+use crate::redis::listener;
 use crate::redis::session::{RedisService, Session};
 use crate::store::fake::{self, reply};
 use anser_model::KeyspaceId;
@@ -17,6 +18,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The time limit of a whole test.
@@ -56,6 +58,7 @@ struct Outage {
     health: Rc<RefCell<Health>>,
     has_granted_lock: Rc<Cell<bool>>,
     service: Weak<RedisService>,
+    connections: Rc<RefCell<JoinSet<()>>>,
 }
 
 impl Outage {
@@ -67,8 +70,12 @@ impl Outage {
         self.health.replace(Health::LocksFailUntil(onset, Instant::now() + Duration::from_secs(seconds)));
     }
 
-    fn stop_gateway(&self) {
-        self.service.upgrade().unwrap().clients.stop();
+    /// Returns once the gateway would close the connections that remain.
+    async fn stop_gateway(&self) {
+        let service = self.service.upgrade().unwrap();
+        service.clients.stop();
+        let mut connections = self.connections.take();
+        listener::drain(&service.clients, &mut connections).await;
     }
 
     fn begin_decommission(&self) {
@@ -133,9 +140,8 @@ fn run_with(config: Config, test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<
             let client = service.clients.add(store.config().reported_address());
             let session = Session::new(service.clone(), client, Some(caller.clone()));
             let (near, far) = tokio::io::duplex(1 << 20);
-            tokio::task::spawn_local(
-                RedisConnection::new(session, far, store.sockets().watch_nothing()).run(),
-            );
+            let connection = RedisConnection::new(session, far, store.sockets().watch_nothing());
+            outage.connections.borrow_mut().spawn_local(async { _ = connection.run().await });
             Client { stream: BufReader::new(near), fake }
         };
         let mut worker = connect();
@@ -229,7 +235,7 @@ fn shutdown_during_an_outage_closes_the_connection_of_a_blocking_command() {
             outage.begin(onset, 30);
             send(worker, "BLPOP jobs 0\n").await;
             sleep(Duration::from_secs(1)).await;
-            outage.stop_gateway();
+            outage.stop_gateway().await;
             assert_eq!(remaining_output(worker).await, "");
         });
     }

@@ -145,3 +145,17 @@ fn failed_publication_does_not_replace_a_popped_element() {
         assert_eq!(reply, Frame::Array(vec![Frame::bulk("b")]));
     });
 }
+
+#[test]
+fn stopping_gateway_asks_for_a_pop_in_doubt_until_its_time_is_up() {
+    for (outage_s, expected) in [(11, "$1\r\na\r\n"), (40, "-UNKNOWN")] {
+        run(async |worker, _, outage| {
+            outage.begin(Onset::LostReply, outage_s);
+            send(worker, "LPOP jobs\n").await;
+            sleep(Duration::from_secs(10)).await;
+            outage.stop_gateway().await;
+            let output = remaining_output(worker).await;
+            assert!(output.starts_with(expected), "{outage_s} s: {output:?}");
+        });
+    }
+}
