@@ -11,7 +11,7 @@
 //! | `block` | the items of the queued commands, and the reply of `EXEC` |
 //! | `choice`, `executor` | the way in which a block commits, and the attempts that follow it |
 //! | `patience` | the waits of a block's transaction for contention and outages |
-//! | `per_key`, `pace` | the division of a block by key, and the keys that run at once |
+//! | `per_key`, `pace` | the division of a block by key, its phases, and the keys that run at once |
 //! | `write_order` | the keys that a block without a transaction writes last |
 //! | `call`, `listing` | scripts, their cache, and the scans for their `KEYS` and `SCAN` |
 //! | `sketches` | `PFMERGE`, which can run without a transaction |
@@ -181,13 +181,18 @@ impl MultiBlock {
         *self = MultiBlock { is_aborted: true, reason: self.reason.take(), ..MultiBlock::default() };
     }
 
+    /// Like [`MultiBlock::abort`], with the reason that `EXEC` reports.
+    pub(crate) fn refuse(&mut self, error: &StoreError) {
+        self.reason = Some(aborted(error));
+        self.abort();
+    }
+
     /// Queues an action that holds `bytes` of memory. Returns its immediate reply.
     pub(crate) fn queue(&mut self, session: &Session, action: Action, bytes: usize) -> Frame {
         if !self.is_aborted {
             self.bytes += QUEUED_OVERHEAD_BYTES + bytes;
             if let Err(error) = self.admit(session, &action) {
-                self.reason = Some(aborted(&error));
-                self.abort();
+                self.refuse(&error);
                 // Sending only this command again would not repair the transaction.
                 return Neighbours::TRANSACTION.protect(error.frame());
             }

@@ -3,6 +3,7 @@
 //! Invariant: before a login, only the commands that perform one run, and requests are small.
 
 use super::pipeline::Pipeline;
+use super::{open_reads, work};
 use crate::cause::Cause;
 use crate::redis::blocked::OUTAGE_MAX;
 use crate::redis::session::{Session, pubsub};
@@ -238,15 +239,31 @@ impl CommandDispatcher {
         }
     }
 
+    /// Starts a barrier, unless it may remove data that the pipeline has failed to read.
     fn start_barrier(&mut self, barrier: Received, pipeline: &mut Pipeline) {
+        // Commands that only waited for publications are no barriers, and are withheld in their lanes.
+        if let Action::Key { .. } | Action::Keys { .. } | Action::Publish(_) = barrier.action {
+            return self.dispatch(barrier, pipeline);
+        }
+        let actions = self.actions_of(&barrier.action);
+        if actions.iter().any(|action| pipeline.failed_reads.forbids(action)) {
+            let Some(block) = &mut self.transaction else { return pipeline.reply(work::withheld().frame()) };
+            block.refuse(&work::withheld());
+        }
+        let read_keys = open_reads::keys_read_by(self.actions_of(&barrier.action));
+        self.note_barrier(&barrier.action);
+        self.run_barrier(barrier, pipeline);
+        pipeline.note_barrier_read(read_keys);
+    }
+
+    fn run_barrier(&mut self, barrier: Received, pipeline: &mut Pipeline) {
         let Received { action, bytes, arrival } = barrier;
         let session = self.session.clone();
         let start_by = session.waits.start_by(arrival);
-        self.note_barrier(&action);
         match action {
             Action::Reply(frame) => pipeline.reply(frame),
             Action::Key { .. } | Action::Keys { .. } | Action::Publish(_) => {
-                self.dispatch(Received { action, bytes, arrival }, pipeline)
+                unreachable!("such a command is dispatched")
             }
             Action::StreamRead(mut read) => {
                 self.is_blocking = read.blocking != Blocking::No;
@@ -286,14 +303,18 @@ impl CommandDispatcher {
         }
     }
 
-    /// Records the targets of a barrier that is about to start.
-    fn note_barrier(&mut self, action: &Action) {
-        let actions = match (action, &self.transaction) {
+    /// The commands that a barrier runs.
+    fn actions_of<'a>(&'a self, barrier: &'a Action) -> &'a [Action] {
+        match (barrier, &self.transaction) {
             (Action::Transaction(TransactionAction::Exec), Some(block)) => block.actions(),
-            _ => std::slice::from_ref(action),
-        };
+            _ => std::slice::from_ref(barrier),
+        }
+    }
+
+    /// Records the targets of a barrier that is about to start.
+    fn note_barrier(&mut self, barrier: &Action) {
         let mut writes = WriteSet::default();
-        for action in actions {
+        for action in self.actions_of(barrier) {
             self.session.collect_writes(self.session.database(), action, &mut writes);
         }
         self.session.barrier_writes.replace(writes);

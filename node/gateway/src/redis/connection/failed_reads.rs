@@ -5,6 +5,8 @@
 
 use super::replies::{Replies, ReplyNumber};
 use anser_model::Key;
+use anser_model::types::operation::Command;
+use anser_resp::{Action, KeyspaceAction, ScriptAction};
 use foldhash::HashSet;
 use std::hash::BuildHasher;
 
@@ -28,6 +30,29 @@ impl FailedReads {
 
     pub(super) fn contains(&self, key: &Key) -> bool {
         !self.hashes.is_empty() && (self.hashes.len() >= KEYS_MAX || self.hashes.contains(&self.hash(key)))
+    }
+
+    /// Whether a command, alone or in a block, may remove data that the client has failed to read.
+    pub(super) fn forbids(&self, action: &Action) -> bool {
+        if self.hashes.is_empty() {
+            return false;
+        }
+        let discards = |key: &Key, command: &Command| command.discards_data() && self.contains(key);
+        match action {
+            Action::Key { key, command, .. } => discards(key, command),
+            Action::Keys { parts, .. } => parts.iter().any(|(key, command)| discards(key, command)),
+            Action::Script(ScriptAction::Eval { keys, is_read_only: false, .. }) => {
+                keys.iter().any(|name| Key::new(name.clone()).is_ok_and(|key| self.contains(&key)))
+            }
+            Action::Keyspace(action) => matches!(action, KeyspaceAction::Flush | KeyspaceAction::FlushAll),
+            // These return or move the data that they remove.
+            Action::Pop(_) | Action::StreamRead(_) | Action::Compound { .. } => false,
+            Action::Reply(_)
+            | Action::Script(_)
+            | Action::Transaction(_)
+            | Action::Publish(_)
+            | Action::Connection(_) => false,
+        }
     }
 
     /// The client has stopped sending. If the errors have left, it knows of them before its next command.

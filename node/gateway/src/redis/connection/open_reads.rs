@@ -1,4 +1,4 @@
-//! The unfinished reads of several keys in a linearizable keyspace, such as `MGET`.
+//! The unfinished reads of several keys in a linearizable keyspace, such as `MGET`, `XREAD` or a block.
 //!
 //! Such a read fails as a whole, and drops the values of all its keys. A later `DEL` of any of them therefore
 //! waits for the read's end. It waits only for earlier commands, so there is no deadlock.
@@ -6,7 +6,8 @@
 use super::replies::{Replies, ReplyNumber};
 use super::work::Work;
 use anser_model::Key;
-use anser_resp::Frame;
+use anser_model::types::operation::Command;
+use anser_resp::{Action, Frame, ScriptAction};
 use foldhash::HashSet;
 
 pub(super) struct OpenRead {
@@ -52,12 +53,49 @@ impl OpenReads {
         let mut ended = EndedReads::default();
         for read in self.reads.extract_if(.., |read| replies.frame(read.ticket).is_some()) {
             ended.released.append(&mut self.parked);
-            // Redis has the error for a wrong type too, and continues after it.
-            if matches!(replies.frame(read.ticket), Some(Frame::Error(error)) if error.code() != b"WRONGTYPE")
-            {
+            if replies.frame(read.ticket).is_some_and(has_failed) {
                 ended.failed.push(read);
             }
         }
         ended
     }
+}
+
+/// Whether a reply, or a command in the reply of a block, has an error that Redis would not have returned.
+fn has_failed(reply: &Frame) -> bool {
+    match reply {
+        Frame::Array(replies) => replies.iter().any(has_failed),
+        Frame::Error(error) => error.class.is_refusal() || error.code() == b"UNKNOWN",
+        _ => false,
+    }
+}
+
+/// The keys of a barrier whose only purpose is to read or copy them. It has none if it does anything else:
+/// the independent scripts and blocks of a shared connection must not withhold each other.
+pub(super) fn keys_read_by(actions: &[Action]) -> HashSet<Key> {
+    let are_reads = |parts: &[(Key, Command)]| parts.iter().all(|(_, command)| command.is_read());
+    let key_of = |(key, _): &(Key, Command)| key.clone();
+    let mut keys = HashSet::default();
+    for action in actions {
+        match action {
+            Action::Key { key, command, .. } if command.is_read() => _ = keys.insert(key.clone()),
+            Action::Keys { parts, .. } if are_reads(parts) => keys.extend(parts.iter().map(key_of)),
+            Action::StreamRead(read) if are_reads(&read.parts) => keys.extend(read.parts.iter().map(key_of)),
+            Action::Compound { compound, .. } if !compound.moves_element() => {
+                keys.extend(compound.keys().into_iter().cloned())
+            }
+            Action::Script(ScriptAction::Eval { keys: names, is_read_only: true, .. }) => {
+                keys.extend(names.iter().filter_map(|name| Key::new(name.clone()).ok()))
+            }
+            Action::Reply(_) | Action::Transaction(_) | Action::Publish(_) | Action::Connection(_) => {}
+            Action::Key { .. }
+            | Action::Keys { .. }
+            | Action::StreamRead(_)
+            | Action::Pop(_)
+            | Action::Compound { .. }
+            | Action::Script(_)
+            | Action::Keyspace(_) => return HashSet::default(),
+        }
+    }
+    keys
 }

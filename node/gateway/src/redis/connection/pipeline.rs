@@ -19,6 +19,7 @@ use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
 use anser_resp::{Combine, Frame, Publication, Render};
+use foldhash::HashSet;
 use std::rc::Rc;
 use std::task::Context;
 use tokio::time::Instant;
@@ -242,6 +243,13 @@ impl Pipeline {
         self.is_at_barrier = true;
         self.command_bytes += bytes;
         self.tasks.push(async move { Finished::Barrier { ticket, bytes, frame: run.await } });
+    }
+
+    /// Records the keys that the running barrier reads.
+    pub(super) fn note_barrier_read(&mut self, keys: HashSet<Key>) {
+        if self.is_at_barrier && !keys.is_empty() && self.session.is_linearizable() {
+            self.open_reads.add(OpenRead { ticket: self.replies.newest(), keys });
+        }
     }
 
     /// Starts a request for each key that has none, as far as the limits allow. Returns whether it started

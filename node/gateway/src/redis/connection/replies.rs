@@ -90,6 +90,11 @@ impl Replies {
         self.push(State::Running)
     }
 
+    /// The position of the last command.
+    pub(super) fn newest(&self) -> ReplyNumber {
+        ReplyNumber(self.first + self.slots.len() as u64 - 1)
+    }
+
     /// Like `reserve`, for a command with at least one part.
     pub(super) fn reserve_parts(&mut self, parts: usize, combine: Combine) -> ReplyNumber {
         let replies = vec![Reply::Skipped; parts];
@@ -107,13 +112,18 @@ impl Replies {
         ticket
     }
 
+    fn index(&self, ticket: ReplyNumber) -> Option<usize> {
+        usize::try_from(ticket.0.checked_sub(self.first)?).ok()
+    }
+
     fn slot(&mut self, ticket: ReplyNumber) -> Option<&mut Slot> {
-        self.slots.get_mut(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)
+        let index = self.index(ticket)?;
+        self.slots.get_mut(index)
     }
 
     /// The reply of a command that has finished, until it leaves.
     pub(super) fn frame(&self, ticket: ReplyNumber) -> Option<&Frame> {
-        let slot = self.slots.get(usize::try_from(ticket.0.checked_sub(self.first)?).ok()?)?;
+        let slot = self.slots.get(self.index(ticket)?)?;
         let State::Ready(frame, _) = &slot.state else { return None };
         Some(frame)
     }

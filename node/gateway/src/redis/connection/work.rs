@@ -1,7 +1,8 @@
 //! The commands and scripts that wait in a connection's pipeline.
 //!
 //! Invariant: in a linearizable keyspace, a waiting command discards no data after a read of its key has
-//! failed. A consumer pipelines `LRANGE` and `LTRIM`, since Redis never fails the first.
+//! failed. Neither does a block or a script. A consumer pipelines `LRANGE` and `LTRIM`, since Redis never
+//! fails the first.
 
 use super::replies::{Replies, ReplyNumber};
 use crate::cause::Cause;

@@ -117,3 +117,61 @@ fn client_that_reads_late_gets_every_job_that_was_taken() {
         assert_eq!(worker.read().await, Frame::OK);
     });
 }
+
+/// Runs a test in which every read of the key `slow` fails. That key and `job` exist.
+fn run_with_failing_read(test: impl AsyncFnOnce(&mut Client<'_>)) {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "slow" && execute.request.is_read()).then_some(Fault::LostReply)
+    };
+    run_with_faults(fault, async |[mut worker, ..], _| {
+        worker.run("SET job payload").await;
+        worker.run("XADD slow 1-1 job payload").await;
+        test(&mut worker).await;
+    });
+}
+
+#[test]
+fn block_or_script_removes_nothing_after_a_failed_read() {
+    for (removal, queued, expected) in [
+        ("MULTI\nINCR done\nDEL job\nEXEC", 3, "EXECABORT"),
+        ("EVAL \"return redis.call('DEL', KEYS[1])\" 1 job", 0, "ERR not run"),
+        ("FLUSHDB", 0, "ERR not run"),
+    ] {
+        run_with_failing_read(async |worker| {
+            send(worker, &format!("MGET job slow\n{removal}\n")).await;
+            assert!(worker.read().await.is_error());
+            for _ in 0..queued {
+                assert!(!worker.read().await.is_error());
+            }
+            let reply = worker.read().await;
+            assert!(is_error(&reply, expected), "{removal}: {reply:?}");
+            assert_eq!(worker.run("EXISTS job done").await, Frame::Integer(1), "{removal}");
+        });
+    }
+}
+
+#[test]
+fn block_that_removes_nothing_of_a_failed_read_runs() {
+    run_with_failing_read(async |worker| {
+        send(worker, "MGET job slow\nMULTI\nAPPEND job s\nDEL unrelated\nEXEC\n").await;
+        for _ in ["MGET", "MULTI", "APPEND", "DEL"] {
+            worker.read().await;
+        }
+        assert_eq!(worker.read().await, Frame::Array([8, 0].map(Frame::Integer).into()));
+    });
+}
+
+#[test]
+fn trim_does_not_run_after_a_failed_read_of_a_stream_or_in_a_block() {
+    for (read, queued) in [("XREAD STREAMS slow 0", 0), ("MULTI\nXRANGE slow - +\nEXEC", 2)] {
+        run_with_failing_read(async |worker| {
+            send(worker, &format!("{read}\nXTRIM slow MAXLEN 0\n")).await;
+            for _ in 0..queued {
+                assert!(!worker.read().await.is_error());
+            }
+            assert!(worker.read().await.is_error(), "{read}");
+            assert!(is_error(&worker.read().await, "ERR not run"), "{read}");
+            assert_eq!(worker.run("XTRIM slow MAXLEN 0").await, Frame::Integer(1), "{read}");
+        });
+    }
+}
