@@ -75,8 +75,8 @@ impl HelloValidator<'_> {
     /// Rejects a node whose negotiated version is too old. Clients and operators may use any version.
     pub fn check_version(self, identity: &Identity, version: Version) -> Result<(), Rejection> {
         match identity.kind {
-            // `anser leave` is a client with the node's own key. That key never passes as a peer.
-            Kind::Node if identity.node == self.me && version >= Version::OLDEST => Ok(()),
+            // `anser leave` is a client with the node's own key, since 0.5.0. That key never passes as a peer.
+            Kind::Node if identity.node == self.me && version >= Version::FIVE => Ok(()),
             Kind::Node if version < self.min_version => Err(Rejection::OtherProtocol),
             Kind::Node | Kind::Client | Kind::Operator => Ok(()),
         }
@@ -164,8 +164,8 @@ mod tests {
             HelloValidator { cluster_name: "prod", cluster: None, me: node(1), min_version: Version::SEVEN };
         let holder =
             |id| Identity { cluster: "prod".into(), kind: Kind::Node, name: "n".into(), node: node(id) };
-        assert_eq!(local.check_version(&holder(1), Version::SIX), Ok(()));
-        assert_eq!(local.check_version(&holder(1), Version::FIVE), Err(Rejection::OtherProtocol));
+        assert_eq!(local.check_version(&holder(1), Version::FIVE), Ok(()));
+        assert_eq!(local.check_version(&holder(1), Version::FOUR), Err(Rejection::OtherProtocol));
         assert_eq!(local.check_version(&holder(2), Version::SIX), Err(Rejection::OtherProtocol));
     }
 
