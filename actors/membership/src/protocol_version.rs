@@ -92,8 +92,8 @@ impl ProtocolVersions {
     /// The disk serves its requests in order, so the version is published before the record.
     pub fn enter_through(&mut self, cx: &mut Context, peer: &NodeId) -> bool {
         if !self.peers.contains_key(peer) {
-            // Only a handshake lets a report count, so waiting would not help.
-            return true;
+            // A large record can overtake the handshake. A version above the floor has come from a report.
+            return self.may_enter || self.cluster > Version::OLDEST;
         }
         let Some(reported) = self.reported.get(peer).copied() else { return false };
         self.save(cx, reported);
