@@ -15,8 +15,9 @@ use anser_storage::DamageExtent;
 
 /// An SSTable with more bad blocks counts as lost entirely, which bounds the status slot.
 const BAD_BLOCKS_MAX: usize = 256;
-/// That applies only to a shard with this many bad blocks, which are sixteen full volumes.
-const SHARD_BAD_BLOCKS_MAX: usize = 1 << 18;
+/// That applies only to a shard with this many bad blocks, which are sixteen full volumes. Tests cannot
+/// afford that many.
+const SHARD_BAD_BLOCKS_MAX: usize = if cfg!(test) { 1 << 10 } else { 1 << 18 };
 
 /// A damaged part, and the keys that it had within its extent.
 pub(crate) struct LostPart {

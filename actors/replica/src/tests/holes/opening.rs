@@ -219,19 +219,30 @@ fn an_io_error_opens_a_hole_only_after_the_peers_have_shown_its_keys() {
 
 #[test]
 fn hundreds_of_bad_blocks_do_not_cost_their_sstable() {
+    assert_eq!(heal_bad_blocks(290), (false, 290));
+}
+
+#[test]
+fn sstable_counts_as_lost_once_its_shard_has_too_many_bad_blocks() {
+    assert_eq!(heal_bad_blocks(1100), (true, 1024));
+}
+
+/// Returns whether the damaged SSTable has counted as lost, and the number of its listed blocks.
+fn heal_bad_blocks(count: u32) -> (bool, usize) {
     let mut node = Node::empty(ring());
-    (0..300).for_each(|number| node.put(&name(number), version(number + 1, 3000)));
+    (0..u64::from(count) + 10).for_each(|number| node.put(&name(number), version(number + 1, 3000)));
     node.flush();
     let sstable = node.sstables()[0];
-    (0..290).for_each(|block| assert!(node.store().flip_bit(sstable, block)));
+    (0..count).for_each(|block| assert!(node.store().flip_bit(sstable, block)));
     let found = node.compact(&CompactionInputs::Single(sstable));
     assert!(
-        matches!(&found, Feedback::GroupCorrupt { damage, .. } if damage.len() == 290),
+        matches!(&found, Feedback::GroupCorrupt { damage, .. } if damage.len() == count as usize),
         "one pass finds all"
     );
     node.bench.report_damage(found);
     let [damaged] = node.bench.replica.damaged_tables() else { panic!() };
-    assert_eq!((damaged.is_index_lost, damaged.blocks.len()), (false, 290));
+    let recorded = (damaged.is_index_lost, damaged.blocks.len());
     node.heal();
     node.assert_healed();
+    recorded
 }

@@ -5,6 +5,7 @@ use crate::tests::listings::{all_of, list};
 use anser_machine::SpaceLevel;
 use anser_model::types::operation::{End, ListCommand, PageCommand};
 use anser_model::types::pages::{Flush, FlushStep, PAGE_KEY_PREFIX, Page, PageKeys};
+use anser_proto::Version;
 
 fn push(seq: u64) -> Request {
     let items = vec![Bytes::from(vec![0; 20_000]); 2];
@@ -13,9 +14,12 @@ fn push(seq: u64) -> Request {
 
 #[test]
 fn collection_is_paged_popped_and_flushed_while_disk_space_is_low() {
+    [Version::SIX, Version::SEVEN].into_iter().for_each(page_pop_and_flush);
+}
+
+fn page_pop_and_flush(version: Version) {
     let mut bench = empty();
-    // From protocol 7 on, the proposer would have to ask for the reserve.
-    bench.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SIX)));
+    bench.step(Event::Fact(Fact::ClusterProtocol(version)));
     // An older release has stored the list without pages.
     let unpaged = proposal(ballot(1), push(1));
     assert_eq!(unpaged.backing(), None);
@@ -29,13 +33,20 @@ fn collection_is_paged_popped_and_flushed_while_disk_space_is_low() {
     for page in built {
         let place = bench.place(&key("k"));
         let write = PageCommand::Write { content: page.encoded().clone(), pending_at: Hlc(1) };
-        let action = accept(&proposal(ballot(1), request(0, write.into())));
+        let state = encode(&proposal(ballot(1), request(0, write.into())));
+        let (promised, newer) = (ballot(1), None);
+        // From protocol 7 on, the proposer has to ask for the reserve.
+        let (action, vote) = if version == Version::SIX {
+            (RegisterAction::Accept { state }, RegisterReply::Voted { promised, newer })
+        } else {
+            (RegisterAction::AcceptFromReserve { state }, RegisterReply::VotedWithoutRoom { promised, newer })
+        };
         let key = PageKeys::new(&key("k"), place.partition).key(page.reference().id);
         let refusals = bench
             .ask(bench.local(), ReplicaRequest::Register(Box::new(RegisterRequest { place, key, action })))
             .1;
         assert_eq!(bodies(refusals), []);
-        assert_eq!(bodies(bench.sync()), [reply(RegisterReply::Voted { promised: ballot(1), newer: None })]);
+        assert_eq!(bodies(bench.sync()), [reply(vote)]);
         pages.pinned.insert(page);
     }
     let (installed, _) =
