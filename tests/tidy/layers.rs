@@ -20,7 +20,7 @@ const LIBRARIES: [&str; 8] = [
 const FEATURES: [(&str, &[&str]); 6] = [
     ("anser_model", &["types"]),
     ("anser_model::ring", &["autopilot"]),
-    ("anser_proto", &["types", "consensus", "queries", "feed", "pubsub", "indirect", "drivers"]),
+    ("anser_proto", &["types", "consensus", "queries", "feed", "pubsub", "indirect", "drivers", "damage"]),
     (
         "anser_coordinator",
         &["types", "consensus", "queries", "feed", "pubsub", "indirect", "page_cache", "space"],
@@ -57,16 +57,24 @@ const DISPATCHERS: [&str; 11] = [
     "anser_replica::quorum::operation",
 ];
 
+/// The submodules of dispatchers that belong to the core.
+const CORE_SUBMODULES: [&str; 2] = ["anser_coordinator::coordinator::keys", "anser_replica::request::lookup"];
+
 /// The other core modules that import features, the names of those features, and why.
-const EXCEPTIONS: [(&str, &[&str], &str); 9] = [
+const EXCEPTIONS: [(&str, &[&str], &str); 14] = [
     ("anser_model::ring", &["autopilot"], "re-exports it"),
     ("anser_model::ring::record", &["types"], "keeps a collection's pages in its partition"),
+    ("anser_proto::quorum::sync", &["damage"], "carries the members' reports of damage"),
     ("anser_membership::topology", &["autopilot"], "publishes the steps that a guard holds back"),
+    ("anser_coordinator::coordinator::keys", &["consensus", "types"], "passes linearizable keyspaces on"),
     ("anser_coordinator::quorum::view", &["page_cache", "space"], "is the only state that operations share"),
     ("anser_replica::config", &["types"], "has the sizes of pages"),
     ("anser_replica::quorum::admission", &["consensus"], "has the roles of a replica in one table"),
     ("anser_replica::recovery", &["damage"], "meets the damage at startup"),
+    ("anser_replica::request::lookup", &["damage"], "meets corrupt blocks"),
     ("anser_replica::shard", &["queries", "damage"], "calls its pins, waiters and holes on each write"),
+    ("anser_replica::transfer::jobs", &["damage"], "reports why a hole waits"),
+    ("anser_replica::transfer::job::wait", &["damage"], "has those reasons"),
     ("anser_replica::transfer::wanted_keys", &["types"], "tells pages from registers in a hole"),
 ];
 
@@ -93,10 +101,11 @@ fn exceptions() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 /// Whether a module must import no feature. A library's root only declares and re-exports.
 fn is_core(module: &[String]) -> bool {
+    let is_below = |ancestors: &[&str]| ancestors.iter().any(|ancestor| below(module, ancestor).is_some());
     LIBRARIES.contains(&module[0].as_str())
         && module.len() > 1
         && feature_of(module).is_none()
-        && !DISPATCHERS.iter().chain(&EMBEDDED).any(|ancestor| below(module, ancestor).is_some())
+        && (is_below(&CORE_SUBMODULES) || !(is_below(&DISPATCHERS) || is_below(&EMBEDDED)))
 }
 
 /// The name of the feature that a module belongs to.
