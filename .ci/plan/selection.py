@@ -35,6 +35,8 @@ GATEWAY_ONLY = (
     "node/script/",
     "wire/resp/",
 )
+# The exceptions: the command line prints these documents too.
+SHARED_WITH_CLI = ("node/gateway/src/http/documents", "node/gateway/src/http/json_text")
 
 
 @dataclass(frozen=True)
@@ -117,7 +119,8 @@ def for_changes(paths: list[str], workspace: Workspace) -> Plan:
         if path.endswith(".rs"):
             binaries.add(TIDY_TESTS)
         if impact.package:
-            (gateway_packages if path.startswith(GATEWAY_ONLY) else packages).add(impact.package)
+            is_gateway_only = path.startswith(GATEWAY_ONLY) and not path.startswith(SHARED_WITH_CLI)
+            (gateway_packages if is_gateway_only else packages).add(impact.package)
 
     affected = workspace.with_dependents(packages | gateway_packages)
     if TEST_KIT in affected:

@@ -52,7 +52,8 @@ class Changes(unittest.TestCase):
         self.assertNotIn("backup", plan.filters["anser/cluster"])
 
     def test_other_changes_beside_the_gateway_select_all_cluster_tests(self) -> None:
-        for path in ["node/gateway/src/tls.rs", "node/cli/src/lib.rs", "tests/cluster/backup.rs"]:
+        shared = ["node/gateway/src/tls.rs", "node/gateway/src/http/documents.rs"]
+        for path in [*shared, "node/cli/src/lib.rs", "tests/cluster/backup.rs"]:
             with self.subTest(path):
                 plan = plan_of(GATEWAY_FILE, path)
                 self.assertIn("anser/cluster", binaries_of(plan))
