@@ -38,9 +38,7 @@ pub(super) struct Round {
     voters: Vec<NodeId>,
     /// The replicas that refused the last copy of the message.
     refused: Vec<NodeId>,
-    /// The replicas that have refused any copy for lack of space.
-    full_disks: Vec<NodeId>,
-    /// How often each of them has.
+    /// The replicas that have refused any copy for lack of space, and how often each has.
     space_refusals: BTreeMap<NodeId, u8>,
     /// How often the message was sent before it let replicas use their reserve.
     plain_sends: u8,
@@ -68,7 +66,6 @@ impl Round {
             voters: Vec::new(),
             refused: Vec::new(),
             is_stopped_by_space: false,
-            full_disks: Vec::new(),
             space_refusals: BTreeMap::new(),
             plain_sends: 0,
             without_reserve: Vec::new(),
@@ -93,7 +90,7 @@ impl Round {
         }
         // A replica that has not voted by the time of a repetition may never do so.
         let is_overdue = is_to_all && self.sends > 0;
-        if target.lacks_room(cx.view) || (is_overdue && !self.full_disks.is_empty()) {
+        if target.lacks_room(cx.view) || (is_overdue && !self.space_refusals.is_empty()) {
             self.ask_for_reserve(cx.view);
         }
         self.plain_sends = self.plain_sends.saturating_add(self.may_ask_for_reserve(cx.view).into());
@@ -157,9 +154,8 @@ impl Round {
         *refusals = refusals.saturating_add(1);
         // A refusal does not name its copy, and those of the earlier copies may arrive late.
         let could_use_reserve = *refusals > self.plain_sends;
-        if !self.full_disks.contains(&node) {
-            self.full_disks.push(node);
-            self.is_stopped_by_space = needs_one_of(&self.full_disks);
+        if *refusals == 1 {
+            self.is_stopped_by_space = needs_one_of(&Vec::from_iter(self.space_refusals.keys().copied()));
         } else if could_use_reserve && !self.without_reserve.contains(&node) {
             self.without_reserve.push(node);
             self.is_out_of_reserve = needs_one_of(&self.without_reserve);
@@ -187,7 +183,7 @@ impl Round {
     pub fn shortfall(&self, target: &Target, adds_data: bool) -> Failure {
         let needed = target.plan.needed();
         let alive = count_u32(1 + self.voters.len()).min(needed.saturating_sub(1));
-        let lacks_space = if adds_data { !self.full_disks.is_empty() } else { self.is_out_of_reserve };
+        let lacks_space = if adds_data { !self.space_refusals.is_empty() } else { self.is_out_of_reserve };
         if lacks_space { Failure::DiskFull } else { Failure::Unavailable { needed, alive } }
     }
 }

@@ -22,9 +22,6 @@ impl Client {
         self.shared.runtime.check()?;
         let endpoint = &self.shared.endpoint;
         for peer in order(&self.shared) {
-            if peer.version(endpoint).await.is_none() {
-                continue;
-            }
             let request = Body::Admin(AdminRequest::DescribeEvents);
             match peer.call(endpoint, Role::Membership, request, REQUEST_TIMEOUT).await {
                 Ok(Body::AdminReply(AdminReply::Events(events))) => return Ok(events),

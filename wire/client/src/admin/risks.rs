@@ -84,11 +84,8 @@ impl Client {
         let mut peers: Vec<_> = view.peers.iter().filter(|peer| !dead.contains(&peer.node)).collect();
         peers.sort_by_key(|peer| peer.node != cluster.seen_by);
         for peer in peers.into_iter().take(ATTEMPTS_MAX) {
-            let ask = async {
-                peer.version(&self.shared.endpoint).await?;
-                Some(self.shared.send(peer, role, request.clone(), REPLY_TIMEOUT).await)
-            };
-            if let Ok(Some(Attempt::Done(outcome))) = tokio::time::timeout(REPLY_TIMEOUT, ask).await {
+            let ask = self.shared.send(peer, role, request.clone(), REPLY_TIMEOUT);
+            if let Ok(Attempt::Done(outcome)) = tokio::time::timeout(REPLY_TIMEOUT, ask).await {
                 return Some(outcome);
             }
         }

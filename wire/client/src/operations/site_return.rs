@@ -143,9 +143,6 @@ async fn run_query(shared: &ClientCore, view: &View, record: &Record, mut query:
 }
 
 async fn has_caught_up(shared: &ClientCore, peer: &Arc<Peer>, query: &HomeQuery) -> bool {
-    if peer.version(&shared.endpoint).await.is_none() {
-        return false;
-    }
     let request = ClientRequest::CatchUp(Box::new(query.request.clone()));
     shared.send(peer, Role::Syncer, request, QUERY_TIMEOUT).await == Attempt::Done(Outcome::CaughtUp(true))
 }

@@ -118,8 +118,6 @@ enum Replay {
 pub enum CommandFeature {
     /// Every supported release knows the command.
     Base,
-    /// [Sketches](crate::types::sketch).
-    Sketches,
     /// The type of streams, which only linearizable keyspaces have.
     Streams,
 }

@@ -3,7 +3,7 @@
 //! Invariant: each variant has a row, and each row has every column. No arm is a wildcard, so a new command
 //! does not compile until its properties are decided. The columns are described at their types.
 
-use super::CommandFeature::{self, Base, Sketches, Streams};
+use super::CommandFeature::{self, Base, Streams};
 use super::Concurrency::{self, Conditional, Merged};
 use super::Cost::{self, Cheap, Costly};
 use super::Effect::{self, Creates, Guards, Reads, Removes, Stores};
@@ -113,8 +113,8 @@ fn string(command: &StringCommand) -> Properties {
             row(Stores, Conditional, Content, Numbers, Nothing, Costly, Verbatim, Base)
         }
         BitFields(_) => row(Reads, Merged, Content, Numbers, Nothing, Costly, Verbatim, Base),
-        AddToSketch(_) => row(Stores, Merged, Content, Small, Nothing, Cheap, Verbatim, Sketches),
-        MergeSketch(_) => row(Stores, Merged, Content, Small, Nothing, Cheap, Verbatim, Sketches),
+        AddToSketch(_) => row(Stores, Merged, Content, Small, Nothing, Cheap, Verbatim, Base),
+        MergeSketch(_) => row(Stores, Merged, Content, Small, Nothing, Cheap, Verbatim, Base),
     }
 }
 
