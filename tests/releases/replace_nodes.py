@@ -291,7 +291,12 @@ def init(builds: Builds, nodes: list[Node]) -> None:
         raise Broken(f"the converted directory of {second.name} is not marked as empty")
     run(builds.retired, *rolling.init_words(nodes))
     wait_for("the retired member is refused", READY_WITHIN_S, partial(second.logged, "first install 0.6.0"))
+    reaches_quorum = partial(last.answers, "/ready?quorum", 200)
+    time.sleep(POLLS_S)
+    if reaches_quorum():
+        raise Broken(f"{last.name} reaches a quorum beside today's build")
     restart(last, builds.old)
+    wait_for(f"{last.name} reaches a quorum", READY_WITHIN_S, reaches_quorum)
     for node in nodes:
         node.wait_ready()
 
