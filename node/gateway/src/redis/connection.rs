@@ -182,7 +182,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.pipeline.halt();
         }
         if self.session.service.clients.is_dismissed(&self.session.client) {
-            self.closing.get_or_insert(CloseReason::Shutdown);
+            self.dismiss();
         }
         if self.session.must_move(self.dispatcher.is_blocking()) {
             self.closing.get_or_insert(CloseReason::Failover);
@@ -226,6 +226,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
                 return self.socket.read(cx);
             }
             let has_room = self.socket.input.len() < LOOKAHEAD_BYTES_MAX;
+            self.session.is_end_hidden.set(!has_room);
             if self.session.has_patient_block.get() && has_room {
                 return self.socket.read_ahead(cx);
             }

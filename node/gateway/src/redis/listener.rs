@@ -26,8 +26,8 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 const LOG_TARGET: &str = "anser_gateway::listener";
 /// The time for running commands to be answered at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
-/// The part of that time in which the gateway still asks for the results of commands in doubt. The rest lets
-/// it report them as unknown, since a library may resend a command whose connection closes.
+/// The part of that time in which the commands run, and the gateway asks for the results of those in doubt.
+/// In the rest, it reports the remaining ones as unknown.
 const ASKING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The idle time after which TCP checks that the client's machine still exists.
 const KEEPALIVE: Duration = Duration::from_secs(60);

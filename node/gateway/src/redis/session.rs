@@ -183,9 +183,11 @@ pub(crate) struct Session {
     confirmed: Cell<u8>,
     /// Cancelled when the client ends its input, or the node stops. Blocking pops then stop waiting.
     pub(crate) ending: CancellationToken,
-    /// Cancelled once the end of the input is known, or a stopping node runs out of time. Until then, the
-    /// gateway asks for the reply of a pop or a commit in doubt.
+    /// Cancelled once the end of the input is known. Until then, the gateway asks for the reply of a pop or a
+    /// commit in doubt.
     pub(crate) parted: CancellationToken,
+    /// Whether so much input waits behind a patient block that the end of the input would go unnoticed.
+    pub(crate) is_end_hidden: Cell<bool>,
     /// The targets of the running barrier.
     pub(crate) barrier_writes: RefCell<WriteSet>,
     /// Set while later writes wait for those of this connection, whose client may have left.
@@ -224,6 +226,7 @@ impl Session {
             confirmed: Cell::new(1),
             ending: CancellationToken::new(),
             parted: CancellationToken::new(),
+            is_end_hidden: Cell::new(false),
             barrier_writes: RefCell::default(),
             abandonment: RefCell::default(),
             has_quit: Cell::new(false),

@@ -4,7 +4,8 @@
 //! or once the client has shown that it still reads, since it has then closed only its sending side.
 
 use super::RedisConnection;
-use crate::store::WriteTarget;
+use crate::metrics::CloseReason;
+use crate::store::{StoreError, WriteTarget};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -33,7 +34,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         if self.closing.is_none() && !self.socket.is_end_known() {
             return;
         }
-        if self.socket.is_end_known() || self.session.service.clients.has_given_up() {
+        if self.socket.is_end_known() {
             self.session.parted.cancel();
         }
         let has_finished =
@@ -44,6 +45,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.departure = Departure::Noticed;
             self.abandon_writes();
         }
+    }
+
+    /// Starts no further command. Once the node has no time left, it reports the running ones as unknown,
+    /// since a library may resend a command whose connection closes without a reply.
+    #[cold]
+    pub(super) fn dismiss(&mut self) {
+        self.closing.get_or_insert(CloseReason::Shutdown);
+        if !self.session.service.clients.has_given_up() || self.pipeline.has_finished() {
+            return;
+        }
+        if let Some(writes) = self.dispatcher.writes_before_blocking() {
+            self.session.writes_before_outage.set(Some(writes));
+        }
+        self.pipeline.give_up(&StoreError::Unknown("the node is stopping".to_owned()).frame());
     }
 
     /// Counts the client as waiting since its last reply, unless it has asked to block.

@@ -54,6 +54,8 @@ pub(super) struct CommandDispatcher {
     is_blocking: bool,
     /// Whether the newest command is a barrier, whose targets the session still has.
     has_started_barrier: bool,
+    /// The session's writes before the newest barrier.
+    writes_before_barrier: u64,
 }
 
 impl CommandDispatcher {
@@ -66,6 +68,7 @@ impl CommandDispatcher {
             transaction: None,
             is_blocking: false,
             has_started_barrier: false,
+            writes_before_barrier: 0,
         }
     }
 
@@ -83,6 +86,11 @@ impl CommandDispatcher {
 
     pub(super) fn is_blocking(&self) -> bool {
         self.is_blocking
+    }
+
+    /// The session's writes before the newest command, if that may block.
+    pub(super) fn writes_before_blocking(&self) -> Option<u64> {
+        self.is_blocking.then_some(self.writes_before_barrier)
     }
 
     /// Adds the targets of the commands that have not reached the pipeline, including those in `input`.
@@ -319,6 +327,7 @@ impl CommandDispatcher {
         }
         self.session.barrier_writes.replace(writes);
         self.has_started_barrier = true;
+        self.writes_before_barrier = self.session.writes();
     }
 
     /// Starts a barrier that may write, once the abandoned writes to its keys have ended.

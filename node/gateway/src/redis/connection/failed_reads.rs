@@ -45,6 +45,10 @@ impl FailedReads {
                 keys.iter().any(|name| Key::new(name.clone()).is_ok_and(|key| self.contains(&key)))
             }
             Action::Keyspace(action) => matches!(action, KeyspaceAction::Flush | KeyspaceAction::FlushAll),
+            // It may replace its destination.
+            Action::Compound { compound, .. } if !compound.moves_element() => {
+                compound.keys().into_iter().any(|key| self.contains(key))
+            }
             // These return or move the data that they remove.
             Action::Pop(_) | Action::StreamRead(_) | Action::Compound { .. } => false,
             Action::Reply(_)

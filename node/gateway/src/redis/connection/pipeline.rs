@@ -133,6 +133,13 @@ impl Pipeline {
         self.is_halted = true;
     }
 
+    /// Drops the unfinished commands, which all get `error`.
+    pub(super) fn give_up(&mut self, error: &Frame) {
+        self.halt();
+        self.tasks = Tasks::new();
+        self.replies.fill_unfinished(error, self.session.protocol());
+    }
+
     /// Whether no further reply will become due.
     pub(super) fn has_finished(&self) -> bool {
         // After a halt, the commands that have not started never get their replies.

@@ -147,6 +147,15 @@ impl Replies {
         self.bytes = self.bytes - released + bytes;
     }
 
+    /// Gives every command without a reply this one.
+    pub(super) fn fill_unfinished(&mut self, frame: &Frame, protocol: Protocol) {
+        for ticket in (self.first..).take(self.slots.len()).map(ReplyNumber) {
+            if self.frame(ticket).is_none() {
+                self.fill(ticket, frame.clone(), protocol);
+            }
+        }
+    }
+
     /// Whether a part of the command has failed, so that the other parts need not run.
     pub(super) fn has_failed(&mut self, ticket: ReplyNumber) -> bool {
         let state = self.slot(ticket).map(|slot| &slot.state);

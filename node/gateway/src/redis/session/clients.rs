@@ -48,7 +48,7 @@ pub(crate) struct Clients {
     bytes_max: usize,
     /// The connections up to this ID must close.
     last_dismissed_id: AtomicU64,
-    /// Whether the stopping gateway has no time left to ask for the results of commands in doubt.
+    /// Whether the stopping gateway has no time left for the running commands.
     is_out_of_time: AtomicBool,
 }
 
@@ -250,7 +250,7 @@ impl Clients {
         self.dismiss_up_to(EVERY_ID);
     }
 
-    /// Ends the commands that are still in doubt, because the gateway is about to close their connections.
+    /// Ends the running commands, because the gateway is about to close their connections.
     pub(crate) fn give_up(&self) {
         self.is_out_of_time.store(true, SeqCst);
         self.wake_all();

@@ -51,7 +51,8 @@ impl Share {
 }
 
 impl Shares<'_> {
-    /// Runs one phase after another. The refusal of a write withholds all later phases.
+    /// Runs one phase after another. The refusal of a write withholds all later phases, unless the block has
+    /// already [pledged](pledge) its pushes.
     pub(super) async fn commit_all(
         &self,
         order: WriteOrder,
@@ -60,44 +61,43 @@ impl Shares<'_> {
     ) -> Result<Vec<Answers>, Frame> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut deadline = Deadline::new(self.session, start_by);
-        let mut withheld = None;
+        let mut withheld: Option<StoreError> = None;
         let phases = order.phases(self.shares.iter().map(Share::key_items));
         let has_leading_deletes = phases.contains(&WritePhase::LeadingDeletes);
         for phase in WritePhase::ALL {
-            withheld = withheld.or_else(|| self.refused_write(&all).map(withheld_after));
-            if has_leading_deletes && phase == WritePhase::LeadingDeletes && withheld.is_none() {
-                match Box::pin(self.check_pushes(&phases, &mut deadline)).await {
-                    Ok(()) => {}
-                    Err(failure) if failure.is_refusal() => {
-                        let refusal = StoreError::from(failure);
-                        progress.refusal.get_or_insert_with(|| refusal.clone());
-                        withheld = Some(refusal);
-                    }
-                    Err(failure) => {
-                        progress.parts.record::<()>(false, Err(failure.into()));
-                        break;
-                    }
+            let is_pledging = has_leading_deletes && phase == WritePhase::LeadingDeletes;
+            if is_pledging
+                && withheld.is_none()
+                && let Err(failure) = Box::pin(self.check_pushes(&phases, &mut deadline)).await
+            {
+                if !failure.is_refusal() {
+                    progress.parts.record::<()>(false, Err(failure.into()));
+                    break;
                 }
+                withheld = Some(progress.refusal.insert(failure.into()).clone());
             }
             let pending = self.shares.iter().zip(&mut all);
             let due = pending.zip(&phases).filter(|(_, own)| **own == phase).map(|(pending, _)| pending);
-            let is_pledged = has_leading_deletes && (phase == WritePhase::LeadingDeletes || phase.may_push());
             if let Some(error) = &withheld {
                 due.for_each(|(_, place)| *place = Some(Err(error.clone())));
-            } else if self.commit_phase(due.collect(), is_pledged, progress, &mut deadline).await?.is_break()
-            {
+                continue;
+            }
+            let is_pledged = is_pledging || (has_leading_deletes && phase.may_push());
+            self.session.has_patient_block.set(is_pledged);
+            let flow = self.commit_phase(due.collect(), is_pledged, progress, &mut deadline).await;
+            self.session.has_patient_block.set(false);
+            let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
+            let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
+            // The pushes are owed to the keys that have been deleted, whatever has become of the others.
+            let owes_pushes = is_pledging && results.clone().any(|(_, answers)| answers.is_ok());
+            if flow?.is_break() && !owes_pushes {
                 break;
+            }
+            if !owes_pushes {
+                withheld = results.find_map(refused_write).map(withheld_after);
             }
         }
         progress.finish(all)
-    }
-
-    /// The refusal of a share that would have written.
-    fn refused_write<'b>(&self, all: &'b [Option<Answers>]) -> Option<&'b StoreError> {
-        self.shares.iter().zip(all).find_map(|(share, answers)| match answers {
-            Some(Err(refusal)) if share.items.iter().any(Item::may_write) => Some(refusal),
-            _ => None,
-        })
     }
 
     /// Runs the plans of some shares. A reply's size is unknown beforehand, so the plans that start together
@@ -266,6 +266,11 @@ impl Progress {
         session.transaction_bytes.update(|held| held + bytes);
         self.free_bytes = self.free_bytes.saturating_sub(bytes);
     }
+}
+
+/// The refusal of a share that would have written.
+fn refused_write<'a>((share, answers): (&Share, &'a Answers)) -> Option<&'a StoreError> {
+    answers.as_ref().err().filter(|_| share.items.iter().any(Item::may_write))
 }
 
 /// The error of the commands that do not run after the refusal of another key's write.

@@ -13,9 +13,9 @@ use crate::redis::transaction::pace::{Deadline, READ_WEIGHT, WEIGHT_MAX};
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use crate::redis::transaction::revision::{self, Obstacle};
 use crate::redis::transaction::write_order::WritePhase;
-use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::types::operation::{Command, End, KeyCommand, ListCommand};
+use anser_script::Stop;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::time::Duration;
@@ -25,6 +25,8 @@ use tokio::time::{Instant, sleep};
 const CHECKED_KEYS_MAX: usize = WEIGHT_MAX / READ_WEIGHT;
 /// The pause after an attempt without effect.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The longest wait for a client whose departure the gateway could not notice.
+const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
 
 impl Shares<'_> {
     /// Finds the failure that one of the block's pushes would meet now. Nothing is written.
@@ -51,8 +53,14 @@ impl Shares<'_> {
         if commit::one_request(&plan).is_some() || share.items.iter().any(Item::is_script) {
             return Ok(());
         }
-        // The commands may together exceed a limit. The key counts as absent, since it may be too large to copy.
-        match revision::rehearse(&plan, Some(key), true).await {
+        // The commands may together exceed a limit. The key counts as absent, since it may be too large to
+        // copy. Only an absent or small value is written as a whole, though.
+        let mut rehearsed = revision::rehearse(&plan, Some(key), true).await;
+        if matches!(&rehearsed, Err(Obstacle::Failed(Failure::Store(error))) if error.cause() == Cause::ValueTooLarge)
+        {
+            rehearsed = revision::rehearse(&plan, Some(key), false).await;
+        }
+        match rehearsed {
             Err(Obstacle::Failed(failure)) => Err(failure),
             Ok(()) | Err(Obstacle::OtherKey | Obstacle::LargeValue) => Ok(()),
         }
@@ -69,20 +77,25 @@ fn idle_addition() -> Vec<Command> {
 /// Commits a plan. After a failure that had no effect and may pass, it tries again until its client leaves.
 pub(super) async fn fulfil(mut plan: Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
     let session = plan.session;
+    let began = Instant::now();
     loop {
-        match commit::on_key(&plan, key).await {
-            Err(Failure::Store(error)) if may_pass(&error) => {
-                sleep(RETRY_PAUSE).await;
-                if session.parted.is_cancelled() {
-                    return Err(error.into());
-                }
-                plan.start_by = Instant::now() + session.store().config().wait_max;
-            }
+        let failure = match commit::on_key(&plan, key).await {
+            Err(failure) if may_pass(&failure) => failure,
             result => return result,
+        };
+        sleep(RETRY_PAUSE).await;
+        let may_have_left = session.is_end_hidden.get() && began.elapsed() >= HIDDEN_END_WAIT_MAX;
+        if session.parted.is_cancelled() || may_have_left {
+            return Err(failure);
         }
+        plan.start_by = Instant::now() + session.store().config().wait_max;
     }
 }
 
-fn may_pass(error: &StoreError) -> bool {
-    error.is_temporary() || error.cause() == Cause::DiskFull
+fn may_pass(failure: &Failure) -> bool {
+    match failure {
+        Failure::Store(error) => error.is_temporary() || error.cause() == Cause::DiskFull,
+        Failure::Stopped(stop) => *stop == Stop::Busy,
+        Failure::Refused(_) | Failure::TooLarge(_) => false,
+    }
 }

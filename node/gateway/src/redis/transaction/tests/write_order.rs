@@ -6,8 +6,10 @@ use anser_model::types::operation::{Command, KeyCommand};
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
+use std::cell::Cell;
+use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout};
 
 const QUEUEING: [&str; 4] = ["RPUSH list a", "SADD set a", "ZADD sorted 1 a", "XADD stream * job a"];
 const COUNT_QUEUES: &str = "EXISTS list set sorted stream";
@@ -215,4 +217,37 @@ fn push_after_a_leading_delete_outwaits_a_fault() {
             assert_eq!(client.run("EXISTS source").await, Frame::Integer(0), "case {case}");
         });
     }
+}
+
+#[test]
+fn pushes_follow_a_leading_delete_although_another_one_is_refused() {
+    run(async |[mut client, ..], _| {
+        client.run("RPUSH source a").await;
+        client.run("SETRANGE large 9999999 x").await;
+        let mut block = moving_block();
+        block.splice(..0, ["GET large", "GET large", "GET large", "DEL large"].map(request));
+        let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
+        assert!(replies[3].is_error() && replies[4] == Frame::Integer(1), "{:?}", &replies[3..]);
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
+        assert_eq!(client.run("EXISTS large").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn push_after_a_leading_delete_ends_once_its_client_has_left() {
+    let began = Rc::new(Cell::new(None));
+    let first_push = began.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        let is_push = execute.key.as_bytes() == "list" && is_write(execute);
+        let since = is_push.then(|| first_push.get().unwrap_or_else(Instant::now))?;
+        first_push.set(Some(since));
+        (since.elapsed() < Duration::from_secs(10)).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut client, mut other, ..], _| {
+        let is_answered = timeout(Duration::from_secs(5), client.exec(moving_block())).await.is_ok();
+        assert!(!is_answered && began.get().is_some());
+        drop(client);
+        sleep(Duration::from_secs(20)).await;
+        assert_eq!(other.run("LLEN list").await, Frame::Integer(0));
+    });
 }

@@ -159,3 +159,17 @@ fn stopping_gateway_asks_for_a_pop_in_doubt_until_its_time_is_up() {
         });
     }
 }
+
+#[test]
+fn stopping_gateway_reports_a_block_in_doubt_whenever_it_stops() {
+    for stops_after_ms in [10_000, 10_500, 11_000, 11_500] {
+        run(async |worker, _, outage| {
+            outage.begin(Onset::LostCommitReply, 40);
+            send(worker, "MULTI\nLPOP jobs\nINCR taken\nEXEC\n").await;
+            sleep(Duration::from_millis(stops_after_ms)).await;
+            outage.stop_gateway().await;
+            let output = remaining_output(worker).await;
+            assert!(output.contains("-UNKNOWN"), "{stops_after_ms} ms: {output:?}");
+        });
+    }
+}

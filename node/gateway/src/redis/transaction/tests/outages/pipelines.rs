@@ -136,6 +136,7 @@ fn block_or_script_removes_nothing_after_a_failed_read() {
         ("MULTI\nINCR done\nDEL job\nEXEC", 3, "EXECABORT"),
         ("EVAL \"return redis.call('DEL', KEYS[1])\" 1 job", 0, "ERR not run"),
         ("FLUSHDB", 0, "ERR not run"),
+        ("RENAME slow job", 0, "ERR not run"),
     ] {
         run_with_failing_read(async |worker| {
             send(worker, &format!("MGET job slow\n{removal}\n")).await;
@@ -152,12 +153,17 @@ fn block_or_script_removes_nothing_after_a_failed_read() {
 
 #[test]
 fn block_that_removes_nothing_of_a_failed_read_runs() {
-    run_with_failing_read(async |worker| {
-        send(worker, "MGET job slow\nMULTI\nAPPEND job s\nDEL unrelated\nEXEC\n").await;
-        for _ in ["MGET", "MULTI", "APPEND", "DEL"] {
+    run(async |worker, _, _| {
+        let job = "x".repeat(9 << 20);
+        for _ in 0..2 {
+            worker.run(&format!("RPUSH large {job}")).await;
+        }
+        send(worker, "LRANGE large 0 -1\nMULTI\nLLEN large\nDEL jobs\nEXEC\n").await;
+        assert!(worker.read().await.is_error());
+        for _ in ["MULTI", "LLEN", "DEL"] {
             worker.read().await;
         }
-        assert_eq!(worker.read().await, Frame::Array([8, 0].map(Frame::Integer).into()));
+        assert_eq!(worker.read().await, Frame::Array([2, 1].map(Frame::Integer).into()));
     });
 }
 
