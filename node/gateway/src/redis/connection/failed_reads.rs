@@ -4,6 +4,7 @@
 //! failure, since it takes a long pipeline in parts.
 
 use super::replies::{Replies, ReplyNumber};
+use super::work::destroys_data;
 use anser_model::Key;
 use anser_model::types::operation::Command;
 use anser_resp::{Action, KeyspaceAction, ScriptAction};
@@ -37,7 +38,7 @@ impl FailedReads {
         if self.hashes.is_empty() {
             return false;
         }
-        let discards = |key: &Key, command: &Command| command.discards_data() && self.contains(key);
+        let discards = |key: &Key, command: &Command| destroys_data(command) && self.contains(key);
         match action {
             Action::Key { key, command, .. } => discards(key, command),
             Action::Keys { parts, .. } => parts.iter().any(|(key, command)| discards(key, command)),

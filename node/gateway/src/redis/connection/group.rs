@@ -2,6 +2,7 @@
 //!
 //! Invariant: a command gets the result that it would get in a request of its own, at the same position.
 
+use super::work::destroys_data;
 use crate::store::StoreError;
 use anser_model::types::operation::{
     COLLECTION_BYTES_MAX, COMMANDS_MAX, Command, REQUEST_REPLY_BYTES_MAX, Rejection, Reply, ReplySize,
@@ -60,7 +61,7 @@ impl RequestSizes {
 
     /// Whether the command would discard data even if an earlier read of this request is refused.
     pub(super) fn is_discard_after_listing(&self, command: &Command) -> bool {
-        self.has_listing && command.discards_data()
+        self.has_listing && destroys_data(command)
     }
 
     fn reply_bytes_max(&self, command: &Command) -> usize {

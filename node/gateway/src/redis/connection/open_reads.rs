@@ -4,10 +4,10 @@
 //! waits for the read's end. It waits only for earlier commands, so there is no deadlock.
 
 use super::replies::{Replies, ReplyNumber};
-use super::work::Work;
+use super::work::{self, Work};
 use anser_model::Key;
 use anser_model::types::operation::Command;
-use anser_resp::{Action, Frame, ScriptAction};
+use anser_resp::{Action, ErrorClass, Frame, ScriptAction};
 use foldhash::HashSet;
 
 pub(super) struct OpenRead {
@@ -40,7 +40,7 @@ impl OpenReads {
     pub(super) fn holds_back(&self, key: &Key, work: &Work) -> bool {
         let Work::Command(command, origin) = work else { return false };
         !self.reads.is_empty()
-            && command.discards_data()
+            && work::destroys_data(command)
             && self.reads.iter().any(|read| read.ticket.0 < origin.ticket.0 && read.keys.contains(key))
     }
 
@@ -65,36 +65,34 @@ impl OpenReads {
 fn has_failed(reply: &Frame) -> bool {
     match reply {
         Frame::Array(replies) => replies.iter().any(has_failed),
+        // Redis has it too. The workers on a shared connection must go on while its producers get it.
+        Frame::Error(error) if error.class == ErrorClass::DiskFull => false,
         Frame::Error(error) => error.class.is_refusal() || error.code() == b"UNKNOWN",
         _ => false,
     }
 }
 
-/// The keys of a barrier whose only purpose is to read or copy them. It has none if it does anything else:
-/// the independent scripts and blocks of a shared connection must not withhold each other.
+/// The keys whose data the commands of a barrier may return or copy.
 pub(super) fn keys_read_by(actions: &[Action]) -> HashSet<Key> {
-    let are_reads = |parts: &[(Key, Command)]| parts.iter().all(|(_, command)| command.is_read());
-    let key_of = |(key, _): &(Key, Command)| key.clone();
+    let read_key = |(key, command): &(Key, Command)| work::returns_data(command).then(|| key.clone());
     let mut keys = HashSet::default();
     for action in actions {
         match action {
-            Action::Key { key, command, .. } if command.is_read() => _ = keys.insert(key.clone()),
-            Action::Keys { parts, .. } if are_reads(parts) => keys.extend(parts.iter().map(key_of)),
-            Action::StreamRead(read) if are_reads(&read.parts) => keys.extend(read.parts.iter().map(key_of)),
-            Action::Compound { compound, .. } if !compound.moves_element() => {
-                keys.extend(compound.keys().into_iter().cloned())
-            }
-            Action::Script(ScriptAction::Eval { keys: names, is_read_only: true, .. }) => {
+            Action::Key { key, command, .. } if work::returns_data(command) => _ = keys.insert(key.clone()),
+            Action::Keys { parts, .. } => keys.extend(parts.iter().filter_map(read_key)),
+            Action::StreamRead(read) => keys.extend(read.parts.iter().map(|(key, _)| key.clone())),
+            Action::Pop(pop) => keys.extend(pop.keys.iter().cloned()),
+            Action::Compound { compound, .. } => keys.extend(compound.keys().into_iter().cloned()),
+            Action::Script(ScriptAction::Eval { keys: names, .. }) => {
                 keys.extend(names.iter().filter_map(|name| Key::new(name.clone()).ok()))
             }
-            Action::Reply(_) | Action::Transaction(_) | Action::Publish(_) | Action::Connection(_) => {}
             Action::Key { .. }
-            | Action::Keys { .. }
-            | Action::StreamRead(_)
-            | Action::Pop(_)
-            | Action::Compound { .. }
             | Action::Script(_)
-            | Action::Keyspace(_) => return HashSet::default(),
+            | Action::Keyspace(_)
+            | Action::Reply(_)
+            | Action::Transaction(_)
+            | Action::Publish(_)
+            | Action::Connection(_) => {}
         }
     }
     keys

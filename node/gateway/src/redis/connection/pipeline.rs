@@ -4,6 +4,8 @@
 //! that order, such as `SELECT` or `EXEC`, is a *barrier*, which runs only while nothing else does.
 //! Consecutive `PUBLISH` commands form one barrier.
 
+mod publications;
+
 use super::failed_reads::FailedReads;
 use super::group::{self, RequestSizes};
 use super::lanes::Lanes;
@@ -13,13 +15,14 @@ use super::tasks::Tasks;
 use super::window::{PipelineWindow, RUNNING_MAX};
 use super::work::{self, Form, Origin, Work};
 use crate::redis::outcome;
-use crate::redis::session::{Session, pubsub, unexpected_reply};
+use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction::{self, ScriptCall};
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
-use anser_resp::{Combine, Frame, Publication, Render};
+use anser_resp::{Combine, Frame, Render};
 use foldhash::HashSet;
+use publications::Publications;
 use std::rc::Rc;
 use std::task::Context;
 use tokio::time::Instant;
@@ -38,15 +41,6 @@ const WORK_OVERHEAD_BYTES: usize = 384;
 const SCRIPT_WEIGHT: usize = 16;
 /// The most repetitions of each part of a write that has more keys than the largest window.
 const PART_RETRIES_MAX: u8 = 4;
-
-/// Consecutive `PUBLISH` commands that have not started.
-struct Publications {
-    tickets: Vec<ReplyNumber>,
-    messages: Vec<Publication>,
-    bytes: usize,
-    /// When the first was read.
-    arrival: Instant,
-}
 
 enum Finished {
     /// Has copies of the commands only if they may have to run again.
@@ -201,8 +195,17 @@ impl Pipeline {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
         let is_write = !command.is_read();
-        let is_withheld = self.failed_reads.contains(&key) && command.discards_data();
-        let origin = Origin { ticket, form, arrival, is_write, is_alone: false, is_withheld, retries, bytes };
+        let origin = Origin {
+            ticket,
+            form,
+            arrival,
+            is_write,
+            returns_data: work::returns_data(&command),
+            is_alone: false,
+            is_withheld: self.failed_reads.contains(&key) && work::destroys_data(&command),
+            retries,
+            bytes,
+        };
         self.push(key, Work::Command(command, origin));
     }
 
@@ -217,31 +220,6 @@ impl Pipeline {
             self.newest_write = work.position();
         }
         self.lanes.push(key, work);
-    }
-
-    /// Whether a further `PUBLISH` can join others, and any other command must wait.
-    pub(super) fn has_publications(&self) -> bool {
-        self.publications.is_some()
-    }
-
-    /// Adds a `PUBLISH` that holds `bytes` of memory. The pipeline must be idle, or have publications.
-    pub(super) fn add_publication(&mut self, publication: Publication, bytes: usize, arrival: Instant) {
-        let empty = Publications { tickets: Vec::new(), messages: Vec::new(), bytes: 0, arrival };
-        let publications = self.publications.get_or_insert(empty);
-        publications.tickets.push(self.replies.reserve());
-        publications.messages.push(publication);
-        publications.bytes += bytes;
-        self.command_bytes += bytes;
-    }
-
-    fn start_publications(&mut self, Publications { tickets, messages, bytes, arrival }: Publications) {
-        let session = self.session.clone();
-        self.is_at_barrier = true;
-        self.tasks.push(async move {
-            let result = pubsub::publish_pipelined(&session, messages, session.waits.start_by(arrival)).await;
-            let frames = result.unwrap_or_else(|error| vec![error.frame(); tickets.len()]);
-            Finished::Publications { tickets, bytes, frames }
-        });
     }
 
     /// Starts a barrier that holds `bytes` of memory. The pipeline must be idle.
@@ -430,7 +408,7 @@ impl Pipeline {
         let protocol = self.session.protocol();
         let mut failed_read = None;
         for (index, origin) in origins.into_iter().enumerate() {
-            let Origin { ticket, is_write, bytes, .. } = origin;
+            let Origin { ticket, is_write, returns_data, bytes, .. } = origin;
             let is_part = matches!(origin.form, Form::Part(_));
             let mut result = match &mut replies {
                 Ok(replies) => replies.next().ok_or_else(unexpected_reply),
@@ -452,7 +430,7 @@ impl Pipeline {
                 *collected_bytes += reply_bytes;
             }
             self.command_bytes -= bytes;
-            if !is_write && work::is_failed_read(&result) {
+            if returns_data && work::is_failed_read(&result) {
                 failed_read = Some(ticket);
             }
             origin.answer(&mut self.replies, result, protocol);

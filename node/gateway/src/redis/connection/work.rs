@@ -9,7 +9,7 @@ use crate::cause::Cause;
 use crate::redis::session::Session;
 use crate::redis::transaction::ScriptCall;
 use crate::store::StoreError;
-use anser_model::types::operation::{Command, Reply};
+use anser_model::types::operation::{Command, Presence, Reply, StringCommand};
 use anser_resp::{Protocol, Render};
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ impl Work {
     /// Withholds a command that would remove data which its client has failed to read.
     pub(super) fn note_failed_read(&mut self) {
         if let Work::Command(command, origin) = self {
-            origin.is_withheld |= command.discards_data();
+            origin.is_withheld |= destroys_data(command);
         }
     }
 }
@@ -49,6 +49,8 @@ pub(super) struct Origin {
     /// When the command was read.
     pub arrival: Instant,
     pub is_write: bool,
+    /// See [`returns_data`].
+    pub returns_data: bool,
     /// Whether the command needs a request of its own, because a shared one has failed.
     pub is_alone: bool,
     /// Whether the command must not run, because an earlier read of its key has failed.
@@ -83,12 +85,27 @@ pub(super) fn may_share_request(session: &Session, previous: &Origin, next: &Ori
         && (previous.arrival == next.arrival || Instant::now() < session.waits.start_by(previous.arrival))
 }
 
+/// Whether a command is a read, or a write that fetches data, such as a pop.
+pub(super) fn returns_data(command: &Command) -> bool {
+    command.is_read() || command.hands_over_data()
+}
+
+/// Whether a command may remove or replace data without returning it.
+pub(super) fn destroys_data(command: &Command) -> bool {
+    match command {
+        Command::String(StringCommand::Set { presence, returns_old, .. }) => {
+            !returns_old && *presence != Presence::Absent
+        }
+        command => command.discards_data(),
+    }
+}
+
 /// Whether a read has failed for a reason that Redis does not have.
 pub(super) fn is_failed_read(result: &Result<Reply, StoreError>) -> bool {
     match result {
         Ok(Reply::Rejected(why)) => why.is_limit(),
         Ok(_) => false,
-        Err(_) => true,
+        Err(error) => error.cause() != Cause::DiskFull,
     }
 }
 

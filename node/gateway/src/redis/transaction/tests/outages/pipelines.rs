@@ -2,11 +2,12 @@
 
 use super::super::threads::{Fault, run_with_faults};
 use super::*;
+use anser_model::types::operation::Command;
 use anser_proto::consensus::register::ExecuteRequest;
 
 #[test]
 fn trim_does_not_run_after_a_refused_read() {
-    for removal in ["LTRIM large 2 -1", "DEL large"] {
+    for removal in ["LTRIM large 2 -1", "DEL large", "SET large empty", "MSET other x large empty"] {
         run(async |worker, other, _| {
             let job = "x".repeat(9 << 20);
             for _ in 0..2 {
@@ -14,8 +15,49 @@ fn trim_does_not_run_after_a_refused_read() {
             }
             send(worker, &format!("LRANGE large 0 -1\n{removal}\n")).await;
             assert!(worker.read().await.is_error());
-            assert!(is_error(&worker.read().await, "ERR not run"));
+            let reply = worker.read().await;
+            assert!(
+                matches!(&reply, Frame::Error(error) if error.to_string().contains("not run")),
+                "{reply:?}"
+            );
             assert_eq!(other.run("LLEN large").await, Frame::Integer(2));
+        });
+    }
+}
+
+#[test]
+fn delete_does_not_run_after_a_failed_pop() {
+    let fault = |execute: &ExecuteRequest| {
+        let is_pop = execute.request.commands.iter().any(Command::hands_over_data);
+        is_pop.then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+    };
+    run_with_faults(fault, async |[mut worker, ..], _| {
+        worker.run("RPUSH jobs a").await;
+        send(&mut worker, "LPOP jobs 9\nPING\nDEL jobs\n").await;
+        assert!(worker.read().await.is_error() && !worker.read().await.is_error());
+        assert!(is_error(&worker.read().await, "ERR not run"));
+        assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn delete_does_not_run_after_a_refused_script_or_block_that_reads() {
+    for (read, queued) in [
+        ("EVAL \"return redis.call('LRANGE', KEYS[1], 0, -1)\" 1 large", 0),
+        ("MULTI\nLRANGE large 0 -1\nINCR batches\nEXEC", 3),
+    ] {
+        Setup::real(true).run(async |worker| {
+            let job = "x".repeat(9 << 20);
+            for _ in 0..2 {
+                worker.run(&format!("RPUSH large {job}")).await;
+            }
+            send(worker, &format!("{read}\nDEL large\n")).await;
+            for _ in 0..queued {
+                worker.read().await;
+            }
+            assert!(worker.read().await.is_error(), "{read}");
+            assert!(is_error(&worker.read().await, "ERR not run"), "{read}");
+            assert_eq!(worker.run("LLEN large").await, Frame::Integer(2), "{read}");
         });
     }
 }
