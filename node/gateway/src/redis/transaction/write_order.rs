@@ -7,10 +7,12 @@
 //!
 //! A block that begins with deletes of keys or fields runs those that precede a push before the push. It
 //! clears the old state of its jobs, which a worker must not find. A block that moves jobs can have the same
-//! commands, so the deletes wait for as many additions as they can, and commit the block to its pushes.
+//! commands, so the deletes wait for as many additions as they can. So does a key that both loses and gains
+//! data, and whose commands must run together.
 
 use super::plan::Item;
 use anser_model::types::operation::{Command, KeyCommand};
+use std::ops::Range;
 
 /// Whether the keys of a block wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,31 +26,32 @@ pub(super) enum WriteOrder {
 /// The keys of a block that run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WritePhase {
-    /// Strings, hashes, and the keys that are only read.
+    /// Strings and hashes that lose nothing, and the keys that are only read.
     Data,
+    /// Strings and hashes that both lose and gain data.
+    DataRewrites,
     /// Keys that the block deletes before it pushes.
     LeadingDeletes,
     /// Keys with a script, which may write either a job or its ID.
     Scripts,
     /// Lists, sets, sorted sets and streams.
     Queues,
+    /// Those of them that also lose data, after the block's first push.
+    QueueRewrites,
     /// Keys whose writes add no data, such as deletes, trims and acknowledgements.
     Removals,
 }
 
 impl WritePhase {
-    pub(super) const ALL: [WritePhase; 5] = [
+    pub(super) const ALL: [WritePhase; 7] = [
         WritePhase::Data,
+        WritePhase::DataRewrites,
         WritePhase::LeadingDeletes,
         WritePhase::Scripts,
         WritePhase::Queues,
+        WritePhase::QueueRewrites,
         WritePhase::Removals,
     ];
-
-    /// Whether its keys may get the IDs of jobs.
-    pub(super) fn may_push(self) -> bool {
-        matches!(self, WritePhase::Scripts | WritePhase::Queues)
-    }
 }
 
 /// The items of one key.
@@ -110,16 +113,47 @@ impl WriteOrder {
             } else if key.only_removes() {
                 WritePhase::Removals
             } else {
-                phase_of(&key)
+                match (phase_of(&key), key.positions.first_removal) {
+                    (WritePhase::Data, Some(_)) => WritePhase::DataRewrites,
+                    (WritePhase::Queues, removal) if removal > first_push => WritePhase::QueueRewrites,
+                    (phase, _) => phase,
+                }
             }
         };
         keys.map(place).collect()
     }
+
+    /// The phases from the first that may remove data, if another key must still gain data from then on. The
+    /// block may be moving that data. `phases` has the phase of each key.
+    pub(super) fn exposed_phases<'a>(
+        self,
+        keys: impl Iterator<Item = KeyItems<'a>> + Clone,
+        phases: &[WritePhase],
+    ) -> Option<Range<WritePhase>> {
+        if self == WriteOrder::Concurrent {
+            return None;
+        }
+        let keys = keys.zip(phases.iter().copied()).enumerate();
+        let removing = keys.clone().filter(|(_, (key, _))| key.may_remove());
+        let (remover, (_, first)) = removing.min_by_key(|(_, (_, phase))| *phase)?;
+        let mut others = keys.filter(|(position, _)| *position != remover);
+        let is_exposed = others.any(|(_, (key, phase))| phase >= first && key.may_add());
+        is_exposed.then_some(first..WritePhase::Removals)
+    }
 }
 
 impl KeyItems<'_> {
+    pub(super) fn may_add(&self) -> bool {
+        self.positions.last_addition.is_some()
+    }
+
+    fn may_remove(&self) -> bool {
+        self.positions.first_removal.is_some()
+            || self.items.iter().any(|item| item.is_script() && item.may_write())
+    }
+
     fn only_removes(&self) -> bool {
-        self.positions.last_write.is_some() && self.positions.last_addition.is_none()
+        self.positions.last_write.is_some() && !self.may_add()
     }
 }
 

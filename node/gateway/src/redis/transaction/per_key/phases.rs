@@ -51,8 +51,8 @@ impl Share {
 }
 
 impl Shares<'_> {
-    /// Runs one phase after another. The refusal of a write withholds all later phases, unless the block has
-    /// already [pledged](pledge) its pushes.
+    /// Runs one phase after another. The refusal of a write withholds all later phases, unless it is that of a
+    /// leading delete, and another of those has run. Some phases may be [pledged](pledge).
     pub(super) async fn commit_all(
         &self,
         order: WriteOrder,
@@ -63,12 +63,11 @@ impl Shares<'_> {
         let mut deadline = Deadline::new(self.session, start_by);
         let mut withheld: Option<StoreError> = None;
         let phases = order.phases(self.shares.iter().map(Share::key_items));
-        let has_leading_deletes = phases.contains(&WritePhase::LeadingDeletes);
+        let pledged = order.exposed_phases(self.shares.iter().map(Share::key_items), &phases);
         for phase in WritePhase::ALL {
-            let is_pledging = has_leading_deletes && phase == WritePhase::LeadingDeletes;
-            if is_pledging
+            if pledged.as_ref().is_some_and(|pledged| pledged.start == phase)
                 && withheld.is_none()
-                && let Err(failure) = Box::pin(self.check_pushes(&phases, &mut deadline)).await
+                && let Err(failure) = Box::pin(self.check_additions(&phases, phase, &mut deadline)).await
             {
                 if !failure.is_refusal() {
                     progress.parts.record::<()>(false, Err(failure.into()));
@@ -82,14 +81,15 @@ impl Shares<'_> {
                 due.for_each(|(_, place)| *place = Some(Err(error.clone())));
                 continue;
             }
-            let is_pledged = is_pledging || (has_leading_deletes && phase.may_push());
+            let is_pledged = pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase));
             self.session.has_patient_block.set(is_pledged);
             let flow = self.commit_phase(due.collect(), is_pledged, progress, &mut deadline).await;
             self.session.has_patient_block.set(false);
             let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
             let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
             // The pushes are owed to the keys that have been deleted, whatever has become of the others.
-            let owes_pushes = is_pledging && results.clone().any(|(_, answers)| answers.is_ok());
+            let owes_pushes =
+                phase == WritePhase::LeadingDeletes && results.clone().any(|(_, answers)| answers.is_ok());
             if flow?.is_break() && !owes_pushes {
                 break;
             }

@@ -1,18 +1,21 @@
-//! The pushes that a block owes once it has run its [leading deletes](WritePhase::LeadingDeletes).
+//! The additions that a block owes once it has removed data from another key.
 //!
-//! Such a block may move jobs, and its deletes then remove their only stored copy.
+//! Such a block may be moving jobs, and has then removed their only stored copy.
 //!
-//! Invariant (I-333): the deletes start only after every key of a push has shown that it accepts additions.
-//! From then on, neither an outage nor a lack of disk space ends the block while its client is connected.
+//! Invariant (I-333): the removal starts only after the remaining additions have been checked. From then on,
+//! neither an outage nor a lack of disk space ends the block while its client is connected.
 
-use super::{Share, Shares};
+use super::Shares;
 use crate::cause::Cause;
 use crate::redis::transaction::commit;
 use crate::redis::transaction::failure::Failure;
-use crate::redis::transaction::pace::{Deadline, READ_WEIGHT, WEIGHT_MAX};
+use crate::redis::transaction::pace::Deadline;
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use crate::redis::transaction::revision::{self, Obstacle};
 use crate::redis::transaction::write_order::WritePhase;
+use crate::store::StoreError;
+use crate::time_slice::TimeSlice;
+use anser_evaluator::Refusal;
 use anser_model::Key;
 use anser_model::types::operation::{Command, End, KeyCommand, ListCommand};
 use anser_script::Stop;
@@ -21,50 +24,64 @@ use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The number of keys that are checked at once.
-const CHECKED_KEYS_MAX: usize = WEIGHT_MAX / READ_WEIGHT;
+/// The most keys that are asked for disk space. Keys share their replicas, so a sample finds a shortage.
+const PROBED_KEYS_MAX: usize = 256;
 /// The pause after an attempt without effect.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
 
 impl Shares<'_> {
-    /// Finds the failure that one of the block's pushes would meet now. Nothing is written.
-    pub(super) async fn check_pushes(
+    /// Finds the failure that an addition from the phase `first` on would meet now. Nothing is written.
+    pub(super) async fn check_additions(
         &self,
         phases: &[WritePhase],
+        first: WritePhase,
         deadline: &mut Deadline<'_>,
     ) -> Result<(), Failure> {
-        let pushing = self.shares.iter().zip(phases).filter(|(_, phase)| phase.may_push());
-        let pushing: Vec<&Share> = pushing.map(|(share, _)| share).collect();
-        for shares in pushing.chunks(CHECKED_KEYS_MAX) {
-            let checks = shares.iter().map(|share| self.check_push(share, deadline.start_by()));
-            join_all(checks).await.into_iter().collect::<Result<(), Failure>>()?;
+        let remaining = self.shares.iter().zip(phases).filter(|(_, phase)| **phase >= first);
+        let adding = remaining.map(|(share, _)| share).filter(|share| share.key_items().may_add());
+        let adding: Vec<_> = adding.filter_map(|share| Some((share.key.as_ref()?, share))).collect();
+        let mut slice = TimeSlice::start();
+        for (key, share) in &adding {
+            slice.yield_if_spent().await;
+            check_limits(&Plan::new(self.session, &share.items, deadline.start_by()), key).await?;
             deadline.extend();
+        }
+        let sample = adding.iter().step_by(adding.len().div_ceil(PROBED_KEYS_MAX).max(1));
+        let probes =
+            sample.map(|(key, _)| self.session.execute((*key).clone(), idle_addition(), deadline.start_by()));
+        join_all(probes).await.into_iter().try_for_each(|result| result.map(drop))?;
+        deadline.extend();
+        // A stopping node may not have the time to finish.
+        if self.session.service.clients.is_stopping() {
+            return Err(StoreError::NotReady.into());
         }
         Ok(())
     }
+}
 
-    async fn check_push(&self, share: &Share, start_by: Instant) -> Result<(), Failure> {
-        let Some(key) = &share.key else { return Ok(()) };
-        self.session.execute(key.clone(), idle_addition(), start_by).await?;
-        let plan = Plan::new(self.session, &share.items, start_by);
-        // Each command of a single request was checked when it was queued, and scripts have been rehearsed.
-        if commit::one_request(&plan).is_some() || share.items.iter().any(Item::is_script) {
-            return Ok(());
-        }
-        // The commands may together exceed a limit. The key counts as absent, since it may be too large to
-        // copy. Only an absent or small value is written as a whole, though.
-        let mut rehearsed = revision::rehearse(&plan, Some(key), true).await;
-        if matches!(&rehearsed, Err(Obstacle::Failed(Failure::Store(error))) if error.cause() == Cause::ValueTooLarge)
-        {
-            rehearsed = revision::rehearse(&plan, Some(key), false).await;
-        }
-        match rehearsed {
-            Err(Obstacle::Failed(failure)) => Err(failure),
-            Ok(()) | Err(Obstacle::OtherKey | Obstacle::LargeValue) => Ok(()),
-        }
+/// Finds a limit that the commands of a plan exceed. It misses those that depend on a large value.
+async fn check_limits(plan: &Plan<'_>, key: &Key) -> Result<(), Failure> {
+    // Scripts have been rehearsed already.
+    if plan.items.iter().any(Item::is_script) {
+        return Ok(());
     }
+    // The key first counts as absent, which needs no request.
+    let Err(Obstacle::Failed(if_absent)) = revision::rehearse(plan, Some(key), true).await else {
+        return Ok(());
+    };
+    let failure = match revision::rehearse(plan, Some(key), false).await {
+        Err(Obstacle::Failed(failure)) => failure,
+        Err(Obstacle::LargeValue) if if_absent == Failure::Refused(Refusal::Writes) => if_absent,
+        Ok(()) | Err(Obstacle::LargeValue | Obstacle::OtherKey) => return Ok(()),
+    };
+    // A single request is not evaluated on a copy, and so has no limit on the writes of that.
+    let is_of_copy = match &failure {
+        Failure::Store(error) => error.cause() == Cause::ValueTooLarge,
+        failure => *failure == Failure::Refused(Refusal::Writes),
+    };
+    if is_of_copy && commit::one_request(plan).is_some() { Ok(()) } else { Err(failure) }
 }
 
 /// A request that needs a quorum with disk space, like any push, but never changes its key. An existing key

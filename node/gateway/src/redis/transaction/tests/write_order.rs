@@ -251,3 +251,68 @@ fn push_after_a_leading_delete_ends_once_its_client_has_left() {
         assert_eq!(other.run("LLEN list").await, Frame::Integer(0));
     });
 }
+
+/// The ends of blocks that remove a job from the key `source`, although they may also add to that key.
+fn rewrites_of_source() -> [(&'static str, Vec<Request>, &'static str); 3] {
+    let lines = |lines: [&str; 2]| lines.map(request).to_vec();
+    [
+        ("HSET source a 1", lines(["HDEL source a", "HINCRBY source moved 1"]), "HEXISTS source a"),
+        ("SADD source a", lines(["SREM source a", "SADD source next"]), "SISMEMBER source a"),
+        ("SET source a", vec![eval("return redis.call('DEL', KEYS[1])", "1 source")], "EXISTS source"),
+    ]
+}
+
+#[test]
+fn source_that_may_also_gain_data_keeps_its_job_if_a_push_is_refused() {
+    let zadd = format!("ZADD sorted 1 {} 2 {}", "x".repeat(5 << 20), "y".repeat(5 << 20));
+    for (has_room, last) in [(false, "HSET c state queued"), (true, &zadd)] {
+        for (store, rewrite, has_job) in rewrites_of_source() {
+            let fault = move |execute: &ExecuteRequest| {
+                let is_refused = !has_room && execute.key.as_bytes() == "list" && execute.request.adds_data();
+                is_refused.then_some(Fault::Refusal(Failure::DiskFull))
+            };
+            run_with_faults(fault, async |[mut client, ..], _| {
+                // Virtual time would jump to the next timeout whenever a script runs on its thread.
+                tokio::time::resume();
+                client.run(store).await;
+                client.exec(large_block(request(last)).into_iter().chain(rewrite)).await;
+                assert_eq!(client.run(has_job).await, Frame::Integer(1), "{store}, {has_room}");
+            });
+        }
+    }
+}
+
+#[test]
+fn block_never_removes_a_job_without_its_push_in_an_outage() {
+    // The script cannot run in virtual time.
+    let [hash, set, _] = rewrites_of_source();
+    for (store, rewrite, has_job) in [hash, set] {
+        let mut began = None;
+        let fault = move |execute: &ExecuteRequest| {
+            let is_push = execute.key.as_bytes() == "list" && is_write(execute);
+            let is_down =
+                is_push && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(12);
+            is_down.then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+        };
+        run_with_faults(fault, async |[mut client, ..], _| {
+            client.run(store).await;
+            client.exec(large_block(request("HSET c state queued")).into_iter().chain(rewrite)).await;
+            let copies = [client.run(has_job).await, client.run("LLEN list").await];
+            assert!(copies.contains(&Frame::Integer(1)), "{store}");
+        });
+    }
+}
+
+#[test]
+fn key_that_loses_and_gains_data_follows_the_additions_of_its_kind() {
+    Setup::real(true).run(async |client| {
+        let mut block = large_block(request("SET c queued"));
+        block.splice(..0, ["HSET hash moved 1", "RPUSH rotated next"].map(request));
+        block.extend(["HDEL hash job", "LTRIM rotated 1 -1"].map(request));
+        client.exec(block).await;
+        assert_eq!(
+            written_keys(client),
+            ["a", "b", "c", "hash", "list", "set", "sorted", "stream", "rotated"]
+        );
+    });
+}
