@@ -219,6 +219,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
 
     /// Reads if input is needed, or if the running command must learn that its client has left.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
+        self.session.is_end_hidden.set(self.socket.is_peek_full());
         if self.closing.is_none() {
             // An empty input is refilled even behind a barrier, whose error depends on whether commands
             // follow.
@@ -226,7 +227,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
                 return self.socket.read(cx);
             }
             let has_room = self.socket.input.len() < LOOKAHEAD_BYTES_MAX;
-            self.session.is_end_hidden.set(!has_room);
             if self.session.has_patient_block.get() && has_room {
                 return self.socket.read_ahead(cx);
             }
@@ -251,6 +251,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             }
             if self.holds_messages() {
                 break;
+            }
+            if !self.dispatcher.has_command() {
+                self.pipeline.failed_reads.note_boundary(self.socket.position());
             }
             match self.dispatcher.next(&mut self.socket.input, self.socket.arrival, &mut self.pipeline) {
                 Ok(Dispatched::Command(bytes)) => *turn_bytes += bytes,
@@ -287,9 +290,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// The protocol does not mark the end of a client's pipeline. It counts as ended once no further command
     /// has arrived and the replies so far are written, since the client can react to them from then on.
     fn detect_end_of_pipeline(&mut self) {
+        // A shared connection may never run out of commands, so this end is a position among them.
+        if let Some(position) = self.socket.pause().filter(|_| self.socket.is_flushed()) {
+            self.pipeline.failed_reads.note_pause(position, &self.pipeline.replies);
+        }
         if self.socket.is_drained() && self.socket.is_flushed() && !self.has_further_commands() {
             self.session.has_failed_watch.set(false);
-            self.pipeline.failed_reads.clear_if_answered(&self.pipeline.replies);
             if self.pipeline.replies.is_empty() && self.encoding.is_none() {
                 self.answered_writes = self.session.writes();
             }

@@ -186,7 +186,7 @@ pub(crate) struct Session {
     /// Cancelled once the end of the input is known. Until then, the gateway asks for the reply of a pop or a
     /// commit in doubt.
     pub(crate) parted: CancellationToken,
-    /// Whether so much input waits behind a patient block that the end of the input would go unnoticed.
+    /// Whether so much input waits behind the running commands that the end of the input would go unnoticed.
     pub(crate) is_end_hidden: Cell<bool>,
     /// The targets of the running barrier.
     pub(crate) barrier_writes: RefCell<WriteSet>,

@@ -254,11 +254,13 @@ impl CommandDispatcher {
             return self.dispatch(barrier, pipeline);
         }
         let actions = self.actions_of(&barrier.action);
+        let mut read_keys = open_reads::keys_read_by(actions);
         if actions.iter().any(|action| pipeline.failed_reads.forbids(action)) {
+            // It now fails to read or copy its own keys.
+            read_keys.drain().for_each(|key| pipeline.failed_reads.protect(&key));
             let Some(block) = &mut self.transaction else { return pipeline.reply(work::withheld().frame()) };
             block.refuse(&work::withheld());
         }
-        let read_keys = open_reads::keys_read_by(self.actions_of(&barrier.action));
         self.note_barrier(&barrier.action);
         self.run_barrier(barrier, pipeline);
         pipeline.note_barrier_read(read_keys);

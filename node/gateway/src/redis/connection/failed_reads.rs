@@ -19,11 +19,19 @@ pub(super) struct FailedReads {
     hashes: HashSet<u64>,
     /// The position of the last failed read in the pipeline.
     newest: u64,
+    /// The position in the input at which the pipeline may end.
+    end: Option<u64>,
 }
 
 impl FailedReads {
     pub(super) fn add(&mut self, key: &Key, ticket: ReplyNumber) {
         self.newest = self.newest.max(ticket.0);
+        self.end = None;
+        self.protect(key);
+    }
+
+    /// Adds a key without prolonging the pipeline, which a withheld command could otherwise do for ever.
+    pub(super) fn protect(&mut self, key: &Key) {
         if self.hashes.len() < KEYS_MAX {
             self.hashes.insert(self.hash(key));
         }
@@ -60,9 +68,18 @@ impl FailedReads {
         }
     }
 
-    /// The client has stopped sending. If the errors have left, it knows of them before its next command.
-    pub(super) fn clear_if_answered(&mut self, replies: &Replies) {
+    /// The client has stopped sending at this position of its input. If the errors have left, it knows of
+    /// them before its next command.
+    pub(super) fn note_pause(&mut self, position: u64, replies: &Replies) {
         if !self.hashes.is_empty() && !replies.is_unanswered(self.newest) {
+            self.end.get_or_insert(position);
+        }
+    }
+
+    /// All commands before this position of the input have been dispatched, and the next one begins there.
+    pub(super) fn note_boundary(&mut self, position: u64) {
+        // A pause in the middle of a command was no end.
+        if self.end.take_if(|end| *end <= position) == Some(position) {
             self.hashes = HashSet::default();
         }
     }

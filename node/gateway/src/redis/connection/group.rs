@@ -22,7 +22,7 @@ pub(super) struct RequestSizes {
     /// Whether a read may be rejected for the size of the replies before it. It then has to run again, which
     /// it cannot do after a later write.
     may_repeat_a_read: bool,
-    /// Whether it has a read of a collection, which may be too large.
+    /// Whether it has a read or a pop of a collection, which may be too large.
     has_listing: bool,
 }
 
@@ -54,7 +54,7 @@ impl RequestSizes {
         self.commands += 1;
         self.payload_bytes = payload_bytes;
         self.may_repeat_a_read |= may_be_rejected;
-        self.has_listing |= reply_bytes > 0 && command.may_list();
+        self.has_listing |= reply_bytes > 0 && (command.may_list() || command.is_pop());
         self.replies_bytes += reply_bytes;
         true
     }

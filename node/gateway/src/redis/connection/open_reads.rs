@@ -65,9 +65,9 @@ impl OpenReads {
 fn has_failed(reply: &Frame) -> bool {
     match reply {
         Frame::Array(replies) => replies.iter().any(has_failed),
-        // Redis has it too. The workers on a shared connection must go on while its producers get it.
-        Frame::Error(error) if error.class == ErrorClass::DiskFull => false,
-        Frame::Error(error) => error.class.is_refusal() || error.code() == b"UNKNOWN",
+        Frame::Error(error) if error.code() == b"UNKNOWN" => true,
+        // Redis has `OOM` too. The workers on a shared connection must go on while its producers get it.
+        Frame::Error(error) => error.class.is_refusal() && error.class != ErrorClass::DiskFull,
         _ => false,
     }
 }

@@ -36,6 +36,10 @@ pub(super) struct RedisSocket<S> {
     /// The greatest length of the input since its release. `capacity` omits the consumed part.
     input_peak_bytes: usize,
     is_drained: bool,
+    /// The size of all input so far.
+    taken_bytes: u64,
+    /// Like `is_drained`, but peeks count too.
+    has_taken_all: bool,
     has_ended: bool,
     /// Whether the stream has ended behind `peeked`.
     has_peeked_end: bool,
@@ -55,6 +59,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
             read_bytes: READ_BYTES_MIN,
             input_peak_bytes: 0,
             is_drained: false,
+            taken_bytes: 0,
+            has_taken_all: false,
             has_ended: false,
             has_peeked_end: false,
             is_broken: false,
@@ -94,6 +100,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
         self.is_drained
     }
 
+    /// The position up to which the client had sent its input, if the last read or peek found no more.
+    pub(super) fn pause(&self) -> Option<u64> {
+        self.has_taken_all.then_some(self.taken_bytes)
+    }
+
+    /// The position of the first byte that has not been decoded.
+    pub(super) fn position(&self) -> u64 {
+        self.taken_bytes - (self.input.len() + self.peeked.len()) as u64
+    }
+
+    /// Whether a peek has no room to find the end of the stream.
+    pub(super) fn is_peek_full(&self) -> bool {
+        self.peeked.len() == PEEKED_BYTES_MAX
+    }
+
     /// Whether all output has reached the kernel.
     pub(super) fn is_flushed(&self) -> bool {
         self.output.is_empty() && !self.is_unflushed
@@ -118,7 +139,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
         }
         let polled = if self.peeked.is_empty() && !self.has_peeked_end {
             let mut spare = (&mut self.input).limit(READ_BYTES_MAX);
-            pin!(self.stream.read_buf(&mut spare)).poll(cx)
+            let polled = pin!(self.stream.read_buf(&mut spare)).poll(cx);
+            self.count(polled)
         } else {
             let peeked = std::mem::take(&mut self.peeked);
             self.input.extend_from_slice(&peeked);
@@ -136,6 +158,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
             }
         }
         true
+    }
+
+    /// Accounts for a read of the stream.
+    fn count(&mut self, polled: Poll<std::io::Result<usize>>) -> Poll<std::io::Result<usize>> {
+        self.has_taken_all = polled.is_pending();
+        if let Poll::Ready(Ok(bytes)) = polled {
+            self.taken_bytes += bytes as u64;
+        }
+        polled
     }
 
     /// Reads behind commands that wait. They keep their time of arrival, so that their wait still ends.
@@ -158,7 +189,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
             self.peeked.reserve(self.read_bytes.min(room_bytes));
         }
         let mut spare = (&mut self.peeked).limit(room_bytes);
-        let Poll::Ready(result) = pin!(self.stream.read_buf(&mut spare)).poll(cx) else { return false };
+        let polled = pin!(self.stream.read_buf(&mut spare)).poll(cx);
+        let Poll::Ready(result) = self.count(polled) else { return false };
         self.has_peeked_end = matches!(result, Ok(0) | Err(_));
         true
     }

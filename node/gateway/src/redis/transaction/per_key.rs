@@ -171,7 +171,7 @@ impl<'a> Shares<'a> {
             match result {
                 // The block cannot be a transaction, so this share will run without a rehearsal.
                 Err(Obstacle::LargeValue) if !rehearsal.reports_large => {}
-                result => result?,
+                result => _ = result?,
             }
         }
         Ok(())

@@ -93,15 +93,17 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
     Err(StoreError::WaitedTooLong.into())
 }
 
-/// Finds the obstacle that [`commit`] would meet now, or after a flush, without writing.
-pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: bool) -> Result<(), Obstacle> {
+/// Finds the obstacle that [`commit`] would meet now, or after a flush, without writing. Returns whether the
+/// plan would need disk space.
+pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: bool) -> Result<bool, Obstacle> {
     let mut loaded = Loaded::default();
     match key {
         Some(key) if is_flushed => loaded.snapshot.add_copy(key.clone(), None),
         Some(key) => loaded = load(plan, key).await?,
         None => {}
     }
-    evaluate(plan, &loaded).await.map(drop)
+    let Evaluation { changes, .. } = evaluate(plan, &loaded).await?;
+    Ok(changes.writes.iter().any(|(_, write)| write.stores_data()))
 }
 
 async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {

@@ -3,7 +3,7 @@
 //! Such a block may be moving jobs, and has then removed their only stored copy.
 //!
 //! Invariant (I-333): the removal starts only after the remaining additions have been checked. From then on,
-//! neither an outage nor a lack of disk space ends the block while its client is connected.
+//! neither an outage nor a lack of disk space ends them while its client is connected.
 
 use super::Shares;
 use crate::cause::Cause;
@@ -28,6 +28,8 @@ use tokio::time::{Instant, sleep};
 const PROBED_KEYS_MAX: usize = 256;
 /// The pause after an attempt without effect.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// The time of an attempt doubles up to this.
+const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
 
@@ -49,9 +51,10 @@ impl Shares<'_> {
             deadline.extend();
         }
         let sample = adding.iter().step_by(adding.len().div_ceil(PROBED_KEYS_MAX).max(1));
-        let probes =
-            sample.map(|(key, _)| self.session.execute((*key).clone(), idle_addition(), deadline.start_by()));
-        join_all(probes).await.into_iter().try_for_each(|result| result.map(drop))?;
+        let probes = sample.map(async |(key, share)| {
+            probe(&Plan::new(self.session, &share.items, deadline.start_by()), key).await
+        });
+        join_all(probes).await.into_iter().collect::<Result<(), StoreError>>()?;
         deadline.extend();
         // A stopping node may not have the time to finish.
         if self.session.service.clients.is_stopping() {
@@ -61,7 +64,7 @@ impl Shares<'_> {
     }
 }
 
-/// Finds a limit that the commands of a plan exceed. It misses those that depend on a large value.
+/// Finds a limit that the commands of a plan exceed. It misses those that only a stored value reaches.
 async fn check_limits(plan: &Plan<'_>, key: &Key) -> Result<(), Failure> {
     // Scripts have been rehearsed already.
     if plan.items.iter().any(Item::is_script) {
@@ -74,7 +77,7 @@ async fn check_limits(plan: &Plan<'_>, key: &Key) -> Result<(), Failure> {
     let failure = match revision::rehearse(plan, Some(key), false).await {
         Err(Obstacle::Failed(failure)) => failure,
         Err(Obstacle::LargeValue) if if_absent == Failure::Refused(Refusal::Writes) => if_absent,
-        Ok(()) | Err(Obstacle::LargeValue | Obstacle::OtherKey) => return Ok(()),
+        Ok(_) | Err(Obstacle::LargeValue | Obstacle::OtherKey) => return Ok(()),
     };
     // A single request is not evaluated on a copy, and so has no limit on the writes of that.
     let is_of_copy = match &failure {
@@ -82,6 +85,17 @@ async fn check_limits(plan: &Plan<'_>, key: &Key) -> Result<(), Failure> {
         failure => *failure == Failure::Refused(Refusal::Writes),
     };
     if is_of_copy && commit::one_request(plan).is_some() { Ok(()) } else { Err(failure) }
+}
+
+/// Checks that the key of a plan is available, and has disk space if the plan needs that.
+async fn probe(plan: &Plan<'_>, key: &Key) -> Result<(), StoreError> {
+    let Err(error) = plan.session.execute(key.clone(), idle_addition(), plan.start_by).await else {
+        return Ok(());
+    };
+    // A script may only remove data, and so be the means to free space.
+    let is_spared = error.cause() == Cause::DiskFull
+        && matches!(revision::rehearse(plan, Some(key), false).await, Ok(false));
+    if is_spared { Ok(()) } else { Err(error) }
 }
 
 /// A request that needs a quorum with disk space, like any push, but never changes its key. An existing key
@@ -95,6 +109,7 @@ fn idle_addition() -> Vec<Command> {
 pub(super) async fn fulfil(mut plan: Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
     let session = plan.session;
     let began = Instant::now();
+    let mut wait = session.store().config().wait_max;
     loop {
         let failure = match commit::on_key(&plan, key).await {
             Err(failure) if may_pass(&failure) => failure,
@@ -105,7 +120,11 @@ pub(super) async fn fulfil(mut plan: Plan<'_>, key: Option<&Key>) -> Result<Verd
         if session.parted.is_cancelled() || may_have_left {
             return Err(failure);
         }
-        plan.start_by = Instant::now() + session.store().config().wait_max;
+        // A plan with many scripts would run out of the same time in every attempt.
+        if failure == Failure::Store(StoreError::WaitedTooLong) && wait < DOUBLED_WAIT_MAX {
+            wait *= 2;
+        }
+        plan.start_by = Instant::now() + wait;
     }
 }
 

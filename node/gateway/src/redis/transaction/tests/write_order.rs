@@ -4,6 +4,7 @@ use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
 use anser_model::types::operation::{Command, KeyCommand};
 use anser_proto::client::{ClientRequest, Failure};
+use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::cell::Cell;
@@ -21,10 +22,13 @@ fn large_block(last: Request) -> Vec<Request> {
     QUEUEING.map(request).into_iter().chain(jobs).chain([last]).collect()
 }
 
-/// Whether a request is neither a read nor the check of a push.
+/// Whether a request only checks that its key accepts additions.
+fn is_check(execute: &ExecuteRequest) -> bool {
+    matches!(execute.request.commands[..], [Command::Key(KeyCommand::Require(None)), _])
+}
+
 fn is_write(execute: &ExecuteRequest) -> bool {
-    let is_check = matches!(execute.request.commands[..], [Command::Key(KeyCommand::Require(None)), _]);
-    !execute.request.is_read() && !is_check
+    !execute.request.is_read() && !is_check(execute)
 }
 
 /// A large block that deletes `source`, and then pushes its job.
@@ -314,5 +318,18 @@ fn key_that_loses_and_gains_data_follows_the_additions_of_its_kind() {
             written_keys(client),
             ["a", "b", "c", "hash", "list", "set", "sorted", "stream", "rotated"]
         );
+    });
+}
+
+#[test]
+fn large_block_of_scripts_that_only_delete_runs_on_full_disks() {
+    let fault = |execute: &ExecuteRequest| is_check(execute).then_some(Fault::Refusal(Failure::DiskFull));
+    run_with_faults(fault, async |[mut client, ..], _| {
+        tokio::time::resume();
+        client.run("MSET first job second job").await;
+        let scripts = ["1 first", "1 second"].map(|keys| eval("return redis.call('DEL', KEYS[1])", keys));
+        let deletes = (0..KEYS_MAX).map(|number| request(&format!("DEL {number}")));
+        client.exec(scripts.into_iter().chain(deletes)).await;
+        assert_eq!(client.run("EXISTS first second").await, Frame::Integer(0));
     });
 }

@@ -223,3 +223,57 @@ fn trim_does_not_run_after_a_failed_read_of_a_stream_or_in_a_block() {
         });
     }
 }
+
+#[test]
+fn delete_does_not_share_the_request_of_a_pop_that_may_be_refused() {
+    run(async |worker, _, _| {
+        worker.fake.batches.take();
+        send(worker, "LPOP jobs 1\nDEL jobs\n").await;
+        assert!(!worker.read().await.is_error() && !worker.read().await.is_error());
+        let is_shared = |request: &ClientRequest| matches!(request, ClientRequest::Execute(execute) if execute.request.commands.len() > 1);
+        assert!(!worker.fake.batches.take().iter().flatten().any(is_shared));
+    });
+}
+
+#[test]
+fn withheld_copy_protects_its_source() {
+    run_with_failing_read(async |worker| {
+        send(worker, "GET slow\nCOPY job slow REPLACE\nDEL job\n").await;
+        assert!(worker.read().await.is_error());
+        for _ in ["COPY", "DEL"] {
+            assert!(is_error(&worker.read().await, "ERR not run"));
+        }
+        assert_eq!(worker.run("GET job").await, Frame::bulk("payload"));
+    });
+}
+
+#[test]
+fn protection_ends_although_a_shared_connection_never_runs_out_of_commands() {
+    const BLOCK: &str = "MULTI\nINCR a\nEXEC\n";
+    run(async |worker, _, _| {
+        for _ in 0..2 {
+            worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
+        }
+        worker.fake.delay.set(Duration::from_millis(100));
+        send(worker, &format!("LRANGE large 0 -1\n{}", BLOCK.repeat(4))).await;
+        assert!(worker.read().await.is_error());
+        // The blocks of other callers still wait, and this delete follows the error.
+        send(worker, "DEL large\n").await;
+        for _ in 0..4 * 3 {
+            worker.read().await;
+        }
+        assert_eq!(worker.read().await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn pause_in_the_middle_of_a_command_does_not_end_the_protection() {
+    run_with_failing_read(async |worker| {
+        send(worker, "MGET job slow\nECHO hal").await;
+        assert!(worker.read().await.is_error());
+        sleep(Duration::from_secs(1)).await;
+        send(worker, "f\nDEL job\n").await;
+        assert_eq!(worker.read().await, Frame::bulk("half"));
+        assert!(is_error(&worker.read().await, "ERR not run"));
+    });
+}
