@@ -252,8 +252,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             if self.holds_messages() {
                 break;
             }
-            if !self.dispatcher.has_command() {
-                self.pipeline.failed_reads.note_boundary(self.socket.position());
+            if self.pipeline.has_room() && !self.dispatcher.has_command() {
+                self.pipeline
+                    .failed_reads
+                    .note_boundary(self.socket.position(), &self.session.protected_keys);
             }
             match self.dispatcher.next(&mut self.socket.input, self.socket.arrival, &mut self.pipeline) {
                 Ok(Dispatched::Command(bytes)) => *turn_bytes += bytes,

@@ -11,6 +11,7 @@ mod info;
 mod key_locks;
 mod limits;
 pub(crate) mod peer_requests;
+pub(crate) mod protected_keys;
 pub(crate) mod pubsub;
 pub(crate) mod sentinel;
 mod topics;
@@ -188,6 +189,7 @@ pub(crate) struct Session {
     pub(crate) parted: CancellationToken,
     /// Whether so much input waits behind the running commands that the end of the input would go unnoticed.
     pub(crate) is_end_hidden: Cell<bool>,
+    pub(crate) protected_keys: protected_keys::ProtectedKeys,
     /// The targets of the running barrier.
     pub(crate) barrier_writes: RefCell<WriteSet>,
     /// Set while later writes wait for those of this connection, whose client may have left.
@@ -227,6 +229,7 @@ impl Session {
             ending: CancellationToken::new(),
             parted: CancellationToken::new(),
             is_end_hidden: Cell::new(false),
+            protected_keys: Default::default(),
             barrier_writes: RefCell::default(),
             abandonment: RefCell::default(),
             has_quit: Cell::new(false),

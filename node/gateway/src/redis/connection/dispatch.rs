@@ -3,9 +3,10 @@
 //! Invariant: before a login, only the commands that perform one run, and requests are small.
 
 use super::pipeline::Pipeline;
-use super::{open_reads, work};
+use super::{failed_reads, open_reads};
 use crate::cause::Cause;
 use crate::redis::blocked::OUTAGE_MAX;
+use crate::redis::session::protected_keys::withheld;
 use crate::redis::session::{Session, pubsub};
 use crate::redis::transaction::{self, MultiBlock};
 use crate::redis::{outcome, pop, stream_read};
@@ -254,12 +255,14 @@ impl CommandDispatcher {
             return self.dispatch(barrier, pipeline);
         }
         let actions = self.actions_of(&barrier.action);
+        let protected = &self.session.protected_keys;
         let mut read_keys = open_reads::keys_read_by(actions);
-        if actions.iter().any(|action| pipeline.failed_reads.forbids(action)) {
-            // It now fails to read or copy its own keys.
-            read_keys.drain().for_each(|key| pipeline.failed_reads.protect(&key));
-            let Some(block) = &mut self.transaction else { return pipeline.reply(work::withheld().frame()) };
-            block.refuse(&work::withheld());
+        if actions.iter().any(|action| failed_reads::forbids(protected, action)) {
+            // It now fails to read or copy its own keys. That does not prolong the pipeline, or the commands
+            // of a shared connection could withhold each other for ever.
+            read_keys.drain().for_each(|key| protected.add(&key));
+            let Some(block) = &mut self.transaction else { return pipeline.reply(withheld().frame()) };
+            block.refuse(&withheld());
         }
         self.note_barrier(&barrier.action);
         self.run_barrier(barrier, pipeline);

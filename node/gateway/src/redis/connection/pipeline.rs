@@ -15,7 +15,7 @@ use super::tasks::Tasks;
 use super::window::{PipelineWindow, RUNNING_MAX};
 use super::work::{self, Form, Origin, Work};
 use crate::redis::outcome;
-use crate::redis::session::{Session, unexpected_reply};
+use crate::redis::session::{Session, protected_keys, unexpected_reply};
 use crate::redis::transaction::{self, ScriptCall};
 use crate::store::StoreError;
 use anser_model::Key;
@@ -202,7 +202,7 @@ impl Pipeline {
             is_write,
             returns_data: work::returns_data(&command),
             is_alone: false,
-            is_withheld: self.failed_reads.contains(&key) && work::destroys_data(&command),
+            is_withheld: self.session.protected_keys.contains(&key) && work::destroys_data(&command),
             retries,
             bytes,
         };
@@ -302,7 +302,7 @@ impl Pipeline {
             }
             if origin.is_withheld {
                 self.command_bytes -= origin.bytes;
-                origin.answer(&mut self.replies, Err(work::withheld()), session.protocol());
+                origin.answer(&mut self.replies, Err(protected_keys::withheld()), session.protocol());
                 continue;
             }
             commands.push(command);
@@ -370,7 +370,8 @@ impl Pipeline {
     /// Withholds the later commands that would remove the data of a key.
     fn note_failed_read(&mut self, key: &Key, ticket: ReplyNumber) {
         self.lanes.waiting_mut(key).for_each(Work::note_failed_read);
-        self.failed_reads.add(key, ticket);
+        self.session.protected_keys.add(key);
+        self.failed_reads.add(ticket);
     }
 
     /// `collected_bytes` is the size of the replies that the connection has not reported yet.

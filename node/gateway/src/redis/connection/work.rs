@@ -108,8 +108,3 @@ pub(super) fn is_failed_read(result: &Result<Reply, StoreError>) -> bool {
         Err(error) => error.cause() != Cause::DiskFull,
     }
 }
-
-/// The error of a withheld command.
-pub(super) fn withheld() -> StoreError {
-    StoreError::refused(Cause::Limit, "not run, since an earlier read of its key in this pipeline has failed")
-}

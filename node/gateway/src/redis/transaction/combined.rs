@@ -14,7 +14,7 @@ use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
 use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::outcome;
-use crate::redis::session::unexpected_reply;
+use crate::redis::session::{protected_keys, unexpected_reply};
 use crate::store::{KeyClaim, StoreError, WriteTarget};
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
 use anser_evaluator::{KeyStep, PatternMatches, Workspace};
@@ -189,10 +189,15 @@ async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<Pl
     }
 }
 
-/// Orders a script's writes to undeclared keys among the abandoned writes (I-334).
+/// Orders a script's writes to undeclared keys among the abandoned writes (I-334). Refuses them if the
+/// pipeline has failed to read such a key.
 fn claim_undeclared_keys(plan: &Plan<'_>, fork: &Workspace, verdict: Verdict) -> Result<PlanEnding, Failure> {
     if !plan.items.iter().any(Item::is_script) {
         return Ok(PlanEnding::Complete(verdict));
+    }
+    let protected = &plan.session.protected_keys;
+    if !protected.is_empty() && fork.written_keys().any(|key| protected.contains(key)) {
+        return Err(protected_keys::withheld().into());
     }
     let targets = plan.session.undeclared_targets(fork.written_keys())?;
     match plan.session.claim_keys(&targets) {

@@ -277,3 +277,18 @@ fn pause_in_the_middle_of_a_command_does_not_end_the_protection() {
         assert!(is_error(&worker.read().await, "ERR not run"));
     });
 }
+
+#[test]
+fn script_does_not_delete_an_undeclared_key_after_its_refused_read() {
+    Setup::real(true).run(async |worker| {
+        for _ in 0..2 {
+            worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
+        }
+        let script = |key| format!("EVAL \"return redis.call('DEL', '{key}')\" 0\n");
+        send(worker, &format!("LRANGE large 0 -1\n{}{}", script("other"), script("large"))).await;
+        assert!(worker.read().await.is_error());
+        assert_eq!(worker.read().await, Frame::Integer(0));
+        assert!(is_error(&worker.read().await, "ERR not run"));
+        assert_eq!(worker.run("DEL large").await, Frame::Integer(1));
+    });
+}
