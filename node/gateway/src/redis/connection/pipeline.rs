@@ -362,7 +362,12 @@ impl Pipeline {
     fn end_open_reads(&mut self) {
         let ended = self.open_reads.take_ended(&self.replies);
         for OpenRead { ticket, keys } in ended.failed {
-            keys.iter().for_each(|key| self.note_failed_read(key, ticket));
+            // A script that turns out to be withheld must not prolong the pipeline.
+            if self.replies.frame(ticket).is_some_and(protected_keys::is_withheld) {
+                keys.iter().for_each(|key| self.session.protected_keys.add(key));
+            } else {
+                keys.iter().for_each(|key| self.note_failed_read(key, ticket));
+            }
         }
         ended.released.into_iter().for_each(|key| self.lanes.finish(key));
     }

@@ -162,7 +162,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
 
     /// Accounts for a read of the stream.
     fn count(&mut self, polled: Poll<std::io::Result<usize>>) -> Poll<std::io::Result<usize>> {
-        self.has_taken_all = polled.is_pending();
+        // A task that has used up its budget reads nothing, although input may be waiting.
+        self.has_taken_all = polled.is_pending() && tokio::task::coop::has_budget_remaining();
         if let Poll::Ready(Ok(bytes)) = polled {
             self.taken_bytes += bytes as u64;
         }

@@ -3,12 +3,14 @@
 use crate::cause::Cause;
 use crate::store::StoreError;
 use anser_model::Key;
+use anser_resp::Frame;
 use foldhash::HashSet;
 use std::cell::RefCell;
 use std::hash::BuildHasher;
 
 /// The most keys that are remembered. From then on, every key counts as protected.
 const KEYS_MAX: usize = 16_384;
+const WITHHELD: &str = "not run, since an earlier read of its key in this pipeline has failed";
 
 #[derive(Default)]
 pub(crate) struct ProtectedKeys {
@@ -40,5 +42,10 @@ impl ProtectedKeys {
 
 /// The error of a command that would have removed the data of a protected key.
 pub(crate) fn withheld() -> StoreError {
-    StoreError::refused(Cause::Limit, "not run, since an earlier read of its key in this pipeline has failed")
+    StoreError::refused(Cause::Limit, WITHHELD)
+}
+
+/// Whether a reply is that error, also as the reason of an aborted block.
+pub(crate) fn is_withheld(reply: &Frame) -> bool {
+    matches!(reply, Frame::Error(error) if error.text.ends_with(WITHHELD.as_bytes()))
 }

@@ -28,7 +28,7 @@ use tokio::time::{Instant, sleep};
 const PROBED_KEYS_MAX: usize = 256;
 /// The pause after an attempt without effect.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// The time of an attempt doubles up to this.
+/// The time of an attempt doubles until it exceeds this.
 const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);

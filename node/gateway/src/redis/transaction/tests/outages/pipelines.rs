@@ -292,3 +292,20 @@ fn script_does_not_delete_an_undeclared_key_after_its_refused_read() {
         assert_eq!(worker.run("DEL large").await, Frame::Integer(1));
     });
 }
+
+#[test]
+fn withheld_script_does_not_prolong_the_protection() {
+    Setup::real(true).run(async |worker| {
+        for _ in 0..2 {
+            worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
+        }
+        // The pop delays the script until the delete has arrived.
+        let script = "EVAL \"return redis.call('DEL', 'large')\" 1 declared";
+        send(worker, &format!("LRANGE large 0 -1\nBLPOP gate 1\n{script}\n")).await;
+        assert!(worker.read().await.is_error());
+        send(worker, "DEL large\n").await;
+        assert_eq!(worker.read().await, Frame::Null);
+        assert!(is_error(&worker.read().await, "ERR not run"));
+        assert_eq!(worker.read().await, Frame::Integer(1));
+    });
+}
