@@ -51,10 +51,11 @@ pub(super) fn unknown_cluster(quarantined: &[PathBuf], clustered_peer: Option<&s
     let waits = "it is waiting to learn its cluster from the seeds ([cluster] seeds)";
 
     if let Some(peer) = clustered_peer {
-        // A member would have received the ring record immediately.
+        // A member would have received the ring record immediately, unless it must wait for a voter.
         format!(
             "this node is not a member of the cluster of {peer}; if it is new, add it with `anser join`; \
-             members are identified by key, so if it was a member, start it with its original key"
+             members are identified by key, so if it was a member, start it with its original key, and start the \
+             members that are down"
         )
     } else if !quarantined.is_empty() {
         quarantine::no_cluster_reason(quarantined)
