@@ -75,7 +75,8 @@ impl HelloValidator<'_> {
     /// Rejects a node whose negotiated version is too old. Clients and operators may use any version.
     pub fn check_version(self, identity: &Identity, version: Version) -> Result<(), Rejection> {
         match identity.kind {
-            // `anser leave` is a client with the node's own key, since 0.5.0. That key never passes as a peer.
+            // `anser leave` is a client with the node's own key, since 0.5.0.
+            // That key never passes as a peer.
             Kind::Node if identity.node == self.me && version >= Version::FIVE => Ok(()),
             Kind::Node if version < self.min_version => Err(Rejection::OtherProtocol),
             Kind::Node | Kind::Client | Kind::Operator => Ok(()),

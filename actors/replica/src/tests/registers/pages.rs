@@ -34,7 +34,8 @@ fn page_pop_and_flush(version: Version) {
         let place = bench.place(&key("k"));
         let write = PageCommand::Write { content: page.encoded().clone(), pending_at: Hlc(1) };
         let state = encode(&proposal(ballot(1), request(0, write.into())));
-        let (promised, newer) = (ballot(1), None);
+        let promised = ballot(1);
+        let newer = None;
         // From protocol 7 on, the proposer has to ask for the reserve.
         let (action, vote) = if version == Version::SIX {
             (RegisterAction::Accept { state }, RegisterReply::Voted { promised, newer })

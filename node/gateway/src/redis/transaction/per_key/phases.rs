@@ -51,8 +51,8 @@ impl Share {
 }
 
 impl Shares<'_> {
-    /// Runs one phase after another. The refusal of a write withholds all later phases, unless it is that of a
-    /// leading delete, and another of those has run. Some phases may be [pledged](pledge).
+    /// Runs one phase after another. The refusal of a write withholds all later phases, unless it is that of
+    /// a leading delete, and another of those has run. Some phases may be [pledged](pledge).
     pub(super) async fn commit_all(
         &self,
         order: WriteOrder,
