@@ -252,11 +252,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             if self.holds_messages() {
                 break;
             }
-            if self.pipeline.has_room() && !self.dispatcher.has_command() {
-                self.pipeline
-                    .failed_reads
-                    .note_boundary(self.socket.position(), &self.session.protected_keys);
-            }
+            self.dispatcher.note_boundary(self.socket.position(), &mut self.pipeline);
             match self.dispatcher.next(&mut self.socket.input, self.socket.arrival, &mut self.pipeline) {
                 Ok(Dispatched::Command(bytes)) => *turn_bytes += bytes,
                 Ok(Dispatched::Waiting) => break,

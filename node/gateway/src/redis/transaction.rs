@@ -154,6 +154,10 @@ pub(crate) struct MultiBlock {
     /// Whether a single command needs several keys to be atomic.
     spans_keys: bool,
     is_aborted: bool,
+    /// Whether Redis would not have aborted the block.
+    is_refused: bool,
+    /// The commands that a refusal has removed from the queue, until the connection takes them.
+    refused: Vec<Action>,
     /// The error of `EXEC`, if the gateway has aborted it. Some libraries show no other error.
     reason: Option<Frame>,
 }
@@ -163,7 +167,7 @@ impl MultiBlock {
     pub(crate) fn begin(session: &Session) -> MultiBlock {
         let is_aborted = session.has_failed_watch.take();
         let reason = is_aborted.then(|| discarded(ErrorClass::Ordinary, "a failed WATCH"));
-        MultiBlock { is_aborted, reason, ..MultiBlock::default() }
+        MultiBlock { is_aborted, is_refused: is_aborted, reason, ..MultiBlock::default() }
     }
 
     /// The memory of the queued commands.
@@ -176,15 +180,31 @@ impl MultiBlock {
         &self.actions
     }
 
-    /// Makes `EXEC` fail, and frees the queue.
-    pub(crate) fn abort(&mut self) {
-        *self = MultiBlock { is_aborted: true, reason: self.reason.take(), ..MultiBlock::default() };
+    /// Takes the commands that Redis would have run, but this block will not.
+    pub(crate) fn take_refused(&mut self) -> Vec<Action> {
+        std::mem::take(&mut self.refused)
     }
 
-    /// Like [`MultiBlock::abort`], with the reason that `EXEC` reports.
+    /// Makes `EXEC` fail after the error of a command that could not be queued.
+    pub(crate) fn abort(&mut self, error: &Frame) {
+        if let Frame::Error(error) = error {
+            // An unknown command is usually a mistake, for which Redis aborts the block too.
+            self.is_refused |= error.class.is_refusal() && !error.class.is_unknown_command();
+        }
+        self.clear_queue();
+    }
+
+    /// Makes `EXEC` fail with this reason.
     pub(crate) fn refuse(&mut self, error: &StoreError) {
         self.reason = Some(aborted(error));
-        self.abort();
+        self.is_refused = true;
+        self.clear_queue();
+    }
+
+    fn clear_queue(&mut self) {
+        let MultiBlock { actions, is_refused, reason, .. } = std::mem::take(self);
+        let refused = if is_refused { actions } else { Vec::new() };
+        *self = MultiBlock { is_aborted: true, is_refused, refused, reason, ..MultiBlock::default() };
     }
 
     /// Queues an action that holds `bytes` of memory. Returns its immediate reply.
@@ -192,11 +212,14 @@ impl MultiBlock {
         if !self.is_aborted {
             self.bytes += QUEUED_OVERHEAD_BYTES + bytes;
             if let Err(error) = self.admit(session, &action) {
+                self.actions.push(action);
                 self.refuse(&error);
                 // Sending only this command again would not repair the transaction.
                 return Neighbours::TRANSACTION.protect(error.frame());
             }
             self.actions.push(action);
+        } else if self.is_refused {
+            self.refused.push(action);
         }
         Frame::status("QUEUED")
     }

@@ -161,11 +161,22 @@ impl CommandDispatcher {
                 pipeline.reply(Frame::error_of(error.class, [EXEC_REJECTED.as_bytes(), why].concat()));
             }
             (Err(error), transaction) => {
-                transaction.iter_mut().for_each(MultiBlock::abort);
+                transaction.iter_mut().for_each(|block| block.abort(&error));
                 pipeline.reply(error);
             }
         }
+        if let Some(block) = &mut self.transaction {
+            pipeline.note_refused_reads(&block.take_refused());
+        }
         Ok(Dispatched::Command(bytes))
+    }
+
+    /// The next command begins at this position of the input. The client's pipeline may have ended there.
+    pub(super) fn note_boundary(&self, position: u64, pipeline: &mut Pipeline) {
+        if pipeline.has_room() && !self.has_command() {
+            let is_in_block = self.transaction.is_some();
+            pipeline.failed_reads.note_boundary(position, is_in_block, &self.session.protected_keys);
+        }
     }
 
     /// Fails with the errors that abort a transaction. Any other error is the action's reply.

@@ -33,9 +33,9 @@ impl FailedReads {
     }
 
     /// The next command begins at this position of the input, and no earlier barrier is unfinished.
-    pub(super) fn note_boundary(&mut self, position: u64, protected: &ProtectedKeys) {
-        // A pause in the middle of a command was no end.
-        if self.end.take_if(|end| *end <= position) == Some(position) {
+    pub(super) fn note_boundary(&mut self, position: u64, is_in_block: bool, protected: &ProtectedKeys) {
+        // A pause in the middle of a command or a block was no end.
+        if self.end.take_if(|end| *end <= position) == Some(position) && !is_in_block {
             self.newest = None;
             protected.clear();
         }

@@ -9,7 +9,7 @@ mod publications;
 use super::failed_reads::FailedReads;
 use super::group::{self, RequestSizes};
 use super::lanes::Lanes;
-use super::open_reads::{OpenRead, OpenReads};
+use super::open_reads::{OpenRead, OpenReads, keys_read_by};
 use super::replies::{Replies, ReplyNumber};
 use super::tasks::Tasks;
 use super::window::{PipelineWindow, RUNNING_MAX};
@@ -20,7 +20,7 @@ use crate::redis::transaction::{self, ScriptCall};
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
-use anser_resp::{Combine, Frame, Render};
+use anser_resp::{Action, Combine, Frame, Render};
 use foldhash::HashSet;
 use publications::Publications;
 use std::rc::Rc;
@@ -234,6 +234,14 @@ impl Pipeline {
     pub(super) fn note_barrier_read(&mut self, keys: HashSet<Key>) {
         if self.is_at_barrier && !keys.is_empty() && self.session.is_linearizable() {
             self.open_reads.add(OpenRead { ticket: self.replies.newest(), keys });
+        }
+    }
+
+    /// Protects the keys that some commands of a block would have read. The newest reply has refused them.
+    pub(super) fn note_refused_reads(&mut self, actions: &[Action]) {
+        if !actions.is_empty() && self.session.is_linearizable() {
+            let ticket = self.replies.newest();
+            keys_read_by(actions).iter().for_each(|key| self.note_failed_read(key, ticket));
         }
     }
 

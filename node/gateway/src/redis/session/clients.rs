@@ -172,7 +172,10 @@ impl Clients {
     fn evict_stalled(&self, open: &ClientsById, reader: &ClientInfo, mut missing_bytes: usize) -> bool {
         let mut stalled = usages(open);
         stalled.retain(|(other, _)| {
-            other.id != reader.id && !other.is_evicted() && other.has_stalled_for(STALLED)
+            other.id != reader.id
+                && !other.is_evicted()
+                && !other.is_pledged()
+                && other.has_stalled_for(STALLED)
         });
         if stalled.iter().map(|(_, usage)| usage.own).sum::<usize>() < missing_bytes {
             return false;
@@ -224,7 +227,7 @@ impl Clients {
         }
     }
 
-    /// Evicts the largest connections until the rest fits.
+    /// Evicts the largest connections until the rest fits. Pledged connections come last.
     fn evict_largest(&self, open: &ClientsById) {
         // Other threads keep reporting. The excess and the victims therefore come from the same readings, or
         // one connection could be evicted for memory that another has just freed.
@@ -235,7 +238,10 @@ impl Clients {
         let bytes = own_bytes + self.broadcast_bytes.get();
         while bytes > self.allowed_bytes() {
             let remaining = usages.iter().filter(|(client, _)| !client.is_evicted());
-            let Some((largest, usage)) = remaining.max_by_key(|(_, usage)| usage.total()) else { return };
+            // A connection without memory would free nothing for a pledged one.
+            let remaining = remaining.filter(|(_, usage)| usage.total() > 0);
+            let largest = remaining.max_by_key(|(client, usage)| (!client.is_pledged(), usage.total()));
+            let Some((largest, usage)) = largest else { return };
             self.evict(largest, *usage);
         }
     }
@@ -297,6 +303,19 @@ mod tests {
 
     fn own(bytes: usize) -> ClientMemory {
         ClientMemory { own: bytes, shared: 0 }
+    }
+
+    #[test]
+    fn pledged_connection_is_evicted_last() {
+        let clients = Clients::new(100);
+        let [pledged, other, idle] = [(); 3].map(|()| clients.add(([127, 0, 0, 1], 1).into()));
+        clients.report(&pledged, own(70));
+        pledged.set_pledged(true);
+        clients.report(&other, own(40));
+        assert_eq!([&pledged, &other].map(|client| client.is_evicted()), [false, true]);
+        clients.remove(&other);
+        clients.report(&pledged, own(101));
+        assert_eq!([&pledged, &idle].map(|client| client.is_evicted()), [true, false]);
     }
 
     #[test]

@@ -184,7 +184,9 @@ impl<'a> Shares<'a> {
         progress: &mut Progress,
         start_by: Instant,
     ) -> Result<Vec<Frame>, Frame> {
-        let mut answers = self.commit_all(order, progress, start_by).await?;
+        let answers = self.commit_all(order, progress, start_by).await;
+        self.session.client.set_pledged(false);
+        let mut answers = answers?;
         // A script keeps the messages of its last evaluation. If its key is refused, they would announce
         // writes that never happened.
         for (share, answers) in self.shares.iter().zip(&answers) {

@@ -147,7 +147,11 @@ impl KeyItems<'_> {
         self.positions.last_addition.is_some()
     }
 
-    fn may_remove(&self) -> bool {
+    pub(super) fn only_adds(&self) -> bool {
+        self.may_add() && !self.may_remove()
+    }
+
+    pub(super) fn may_remove(&self) -> bool {
         self.positions.first_removal.is_some()
             || self.items.iter().any(|item| item.is_script() && item.may_write())
     }

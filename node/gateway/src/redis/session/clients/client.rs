@@ -41,6 +41,8 @@ pub(crate) struct ClientInfo {
     /// When its task last ran with a large usage.
     active_at_ns: AtomicU64,
     blocked_since_ns: AtomicU64,
+    /// Whether its block has begun to remove data, and still has to add data to other keys.
+    is_pledged: AtomicBool,
     is_evicted: AtomicBool,
     waker: Mutex<Option<Waker>>,
 }
@@ -84,6 +86,7 @@ impl ClientInfo {
             reserved_bytes: AtomicUsize::new(0),
             active_at_ns: AtomicU64::new(0),
             blocked_since_ns: AtomicU64::new(NOT_BLOCKED),
+            is_pledged: AtomicBool::new(false),
             is_evicted: AtomicBool::new(false),
             waker: Mutex::new(None),
         }
@@ -163,7 +166,16 @@ impl ClientInfo {
     pub(super) fn is_hoarding(&self, needed_bytes: usize) -> bool {
         let active_at = self.opened + Duration::from_nanos(self.active_at_ns.load(Relaxed));
         let factor = if active_at.elapsed() >= IDLE { 1 } else { HOARDING_FACTOR };
-        !self.is_evicted() && self.usage().total() > factor * needed_bytes
+        !self.is_evicted() && !self.is_pledged() && self.usage().total() > factor * needed_bytes
+    }
+
+    /// Whether its eviction could lose a job that its block is moving. It is then evicted last.
+    pub(super) fn is_pledged(&self) -> bool {
+        self.is_pledged.load(SeqCst)
+    }
+
+    pub(crate) fn set_pledged(&self, is_pledged: bool) {
+        self.is_pledged.store(is_pledged, SeqCst);
     }
 
     /// Whether the connection must close to free its memory.

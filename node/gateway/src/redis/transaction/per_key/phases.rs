@@ -51,8 +51,8 @@ impl Share {
 }
 
 impl Shares<'_> {
-    /// Runs one phase after another. The refusal of a write withholds all later phases, unless it is that of
-    /// a leading delete, and another of those has run. Some phases may be [pledged](pledge).
+    /// Runs one phase after another. The refusal of a write withholds all later phases. Once a
+    /// [pledged](pledge) phase has removed data, the keys that only gain data run nevertheless.
     pub(super) async fn commit_all(
         &self,
         order: WriteOrder,
@@ -62,6 +62,7 @@ impl Shares<'_> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut deadline = Deadline::new(self.session, start_by);
         let mut withheld: Option<StoreError> = None;
+        let mut has_removed = false;
         let phases = order.phases(self.shares.iter().map(Share::key_items));
         let pledged = order.exposed_phases(self.shares.iter().map(Share::key_items), &phases);
         for phase in WritePhase::ALL {
@@ -75,26 +76,36 @@ impl Shares<'_> {
                 }
                 withheld = Some(progress.refusal.insert(failure.into()).clone());
             }
-            let pending = self.shares.iter().zip(&mut all);
-            let due = pending.zip(&phases).filter(|(_, own)| **own == phase).map(|(pending, _)| pending);
-            if let Some(error) = &withheld {
-                due.for_each(|(_, place)| *place = Some(Err(error.clone())));
-                continue;
+            let mut due = VecDeque::new();
+            let pending = self.shares.iter().zip(&mut all).zip(&phases);
+            for ((share, place), _) in pending.filter(|(_, own)| **own == phase) {
+                let is_owed = has_removed && share.key_items().only_adds();
+                match &withheld {
+                    Some(error) if !is_owed => *place = Some(Err(error.clone())),
+                    _ => due.push_back((share, place)),
+                }
             }
             let is_pledged = pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase));
+            self.session.client.set_pledged(is_pledged);
             self.session.has_patient_block.set(is_pledged);
-            let flow = self.commit_phase(due.collect(), is_pledged, progress, &mut deadline).await;
+            let flow = self.commit_phase(due, is_pledged, progress, &mut deadline).await;
             self.session.has_patient_block.set(false);
+            let must_stop = flow?.is_break();
             let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
             let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
-            // The pushes are owed to the keys that have been deleted, whatever has become of the others.
-            let owes_pushes =
-                phase == WritePhase::LeadingDeletes && results.clone().any(|(_, answers)| answers.is_ok());
-            if flow?.is_break() && !owes_pushes {
+            has_removed |= is_pledged
+                && results.clone().any(|(share, answers)| answers.is_ok() && share.key_items().may_remove());
+            if progress.parts.has_failed() || (must_stop && !has_removed) {
                 break;
             }
-            if !owes_pushes {
-                withheld = results.find_map(refused_write).map(withheld_after);
+            // No later write depends on a delete.
+            if withheld.is_some() || (has_removed && phase == WritePhase::LeadingDeletes) {
+                continue;
+            }
+            withheld = results.find_map(refused_write).map(withheld_after);
+            if must_stop && withheld.is_none() {
+                let full = StoreError::from(Failure::Refused(Refusal::Replies));
+                withheld = Some(progress.refusal.get_or_insert(full).clone());
             }
         }
         progress.finish(all)

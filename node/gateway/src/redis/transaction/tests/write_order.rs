@@ -333,3 +333,20 @@ fn large_block_of_scripts_that_only_delete_runs_on_full_disks() {
         assert_eq!(client.run("EXISTS first second").await, Frame::Integer(0));
     });
 }
+
+#[test]
+fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_refused() {
+    run(async |[mut client, ..], _| {
+        client.run("HSET source job payload").await;
+        client.run("SETRANGE large 9999999 x").await;
+        client.run("RPUSH later job").await;
+        let moving = ["HDEL source job", "HINCRBY source moved 1"];
+        let refused = ["GET large", "GET large", "GET large", "DEL large", "SET large y"];
+        let mut block = large_block(request("LPOP later"));
+        block.splice(..0, moving.into_iter().chain(refused).map(request));
+        let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
+        assert!(replies[0] == Frame::Integer(1) && replies[6].is_error(), "{:?}", [&replies[0], &replies[6]]);
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
+        assert_eq!(client.run("LLEN later").await, Frame::Integer(1));
+    });
+}

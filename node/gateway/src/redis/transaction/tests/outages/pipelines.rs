@@ -309,3 +309,44 @@ fn withheld_script_does_not_prolong_the_protection() {
         assert_eq!(worker.read().await, Frame::Integer(1));
     });
 }
+
+#[test]
+fn delete_does_not_run_after_a_block_that_is_refused_before_its_exec() {
+    for start in ["MULTI\nGET job\nSELECT 5", "MULTI\nSELECT 5\nGET job", "WATCH slow\nMULTI\nGET job"] {
+        run_with_failing_read(async |worker| {
+            send(worker, &format!("{start}\nEXEC\nDEL job\n")).await;
+            for _ in start.lines() {
+                worker.read().await;
+            }
+            assert!(is_error(&worker.read().await, "EXECABORT"));
+            assert!(is_error(&worker.read().await, "ERR not run"));
+            assert_eq!(worker.run("DEL job").await, Frame::Integer(1));
+        });
+    }
+}
+
+#[test]
+fn delete_runs_after_a_block_that_redis_aborts_too() {
+    for mistake in ["GET", "NO_SUCH_COMMAND"] {
+        run_with_failing_read(async |worker| {
+            send(worker, &format!("MULTI\nGET job\n{mistake}\nEXEC\nDEL job\n")).await;
+            for _ in ["MULTI", "GET", mistake, "EXEC"] {
+                worker.read().await;
+            }
+            assert_eq!(worker.read().await, Frame::Integer(1), "{mistake}");
+        });
+    }
+}
+
+#[test]
+fn pause_in_the_middle_of_a_block_does_not_end_the_protection() {
+    run_with_failing_read(async |worker| {
+        send(worker, "MGET job slow\nMULTI\nDEL job\n").await;
+        for _ in ["MGET", "MULTI", "DEL"] {
+            worker.read().await;
+        }
+        sleep(Duration::from_secs(1)).await;
+        assert!(is_error(&worker.run("EXEC").await, "EXECABORT"));
+        assert_eq!(worker.run("DEL job").await, Frame::Integer(1));
+    });
+}
