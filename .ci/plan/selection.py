@@ -67,6 +67,8 @@ class Plan:
 
 
 DIRECTORIES = {
+    # The check of Python also compiles the C file, and parses the budgets.
+    "benches/budgets/": Impact(RUST_CHECKS | {"python"}, package="anser-benches"),
     "deploy/helm/": Impact(frozenset({"helm"}), test_binaries=(RELEASE_TESTS,)),
     "deploy/prometheus/": Impact(frozenset({"alerts", "helm"})),
     "deploy/site/": Impact(frozenset({"site"})),

@@ -81,6 +81,11 @@ class Changes(unittest.TestCase):
         self.assertLessEqual(SCRIPT_CHECKS | {"python"}, plan.checks)
         self.assertFalse(plan.checks & {"clippy", "tests"})
 
+    def test_budgets_and_their_library_select_the_check_of_python(self) -> None:
+        for path in ["benches/budgets/budgets.toml", "benches/budgets/preload.c"]:
+            with self.subTest(path):
+                self.assertIn("python", plan_of(path).checks)
+
     def test_files_select_the_tests_that_read_them(self) -> None:
         readers = {
             "actors/README.md": "anser/tidy",
