@@ -48,11 +48,11 @@ jobs:
       matrix:
         # All stages together exceed the time limit of one job.
         stages:
-          - simulator
+          - simulator budgets
           - torture
           - mutations storage fuzzers damage power
           # The kubelets of the stage `kubernetes` need cgroup v1, which these runners lack.
-          - --except simulator torture mutations storage fuzzers damage power kubernetes
+          - --except simulator budgets torture mutations storage fuzzers damage power kubernetes
     steps:
       - uses: actions/checkout@v4
         with:
