@@ -10,7 +10,10 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let without_values = KeyState::decode_without_values(input);
     let dead_from_ms = KeyState::encoded_dead_from_ms(input);
     let pending = Register::encoded_pending(input);
-    let Ok(state) = KeyState::decode(input) else { return };
+    let outline = KeyState::encoded_newest(input).zip(KeyState::encoded_digest(input));
+    let Ok(state) = KeyState::decode(input) else { return assert_eq!(outline, None) };
+    assert!(outline.is_none_or(|outline| outline == (state.newest(), state.digest())));
+    assert!(!state.replaces_encoded(input));
     assert_eq!(state.encode(), input);
     assert_eq!(without_values.map(|state| state.digest()), Ok(state.digest()));
     if state.register().is_some() || state.has_cells() {

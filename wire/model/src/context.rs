@@ -117,9 +117,15 @@ impl Context {
         let count = reader.count(ENTRY_BYTES_MIN)?;
         let mut entries = Vec::with_capacity(count);
         for _ in 0..count {
-            let author = DotAuthor { node: NodeId(reader.array()?), life: InstanceId(reader.u64()?) };
-            entries.push((author, reader.canonical_varint()?));
+            entries.push(read_entry(reader)?);
         }
         Context::try_from(entries).ok()
     }
+}
+
+/// Decodes one entry of a context.
+#[inline]
+pub(crate) fn read_entry(reader: &mut ByteReader<'_>) -> Option<(DotAuthor, u64)> {
+    let author = DotAuthor { node: NodeId(reader.array()?), life: InstanceId(reader.u64()?) };
+    Some((author, reader.canonical_varint()?))
 }

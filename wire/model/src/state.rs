@@ -28,6 +28,7 @@ mod codec;
 mod limits;
 mod merge;
 mod mint;
+mod outline;
 pub mod register;
 mod stubs;
 mod superseded;
@@ -61,6 +62,8 @@ pub use watermark::Stamp;
 const DIGEST_VERSION: u8 = 1;
 /// Set in the format version of a hash's input if the state has cells.
 const HASH_HAS_CELLS: u8 = 0x80;
+/// The size of a dot and its tag in a hash's input.
+const DOT_HASH_BYTES: usize = 16 + 8 + 8 + 1;
 
 /// The content of a version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -299,12 +302,6 @@ impl KeyState {
     /// The input of digests and fingerprints: `hash_version`, any cells, then the sorted live dots with their
     /// tags, or the identity of the register.
     pub(crate) fn hash_input(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
-        let mut dots: SmallVec<[(Dot, u8); 2]> = SmallVec::new();
-        for (_, version) in &self.live {
-            let tag = version.hash_tag();
-            dots.extend(version.dots.iter().map(|dot| (*dot, tag)));
-        }
-        dots.sort_unstable();
         let mut bytes = SmallVec::new();
         bytes.push(if self.has_cells() { hash_version | HASH_HAS_CELLS } else { hash_version });
         if let Some(cells) = &self.cells {
@@ -314,11 +311,18 @@ impl KeyState {
         if let Some(register) = &self.register {
             bytes.extend_from_slice(register.identity().map(u64::to_le_bytes).as_flattened());
         }
-        for (dot, tag) in dots {
-            bytes.extend_from_slice(&dot.actor.node.0);
-            bytes.extend_from_slice(&dot.actor.life.0.to_le_bytes());
-            bytes.extend_from_slice(&dot.counter.to_le_bytes());
-            bytes.push(tag);
+        let tagged_dots = self.live.iter().flat_map(|(_, version)| {
+            let tag = version.hash_tag();
+            version.dots.iter().map(move |dot| (dot, tag))
+        });
+        let append = |(dot, tag)| bytes.extend_from_slice(&dot_hash_input(dot, tag));
+        // The dots of one version are sorted already.
+        if self.live.len() <= 1 {
+            tagged_dots.for_each(append);
+        } else {
+            let mut sorted: SmallVec<[(&Dot, u8); 4]> = tagged_dots.collect();
+            sorted.sort_unstable();
+            sorted.into_iter().for_each(append);
         }
         bytes
     }
@@ -327,6 +331,15 @@ impl KeyState {
     fn find(&self, rid: &RequestId) -> Result<usize, usize> {
         self.live.binary_search_by(|(other, _)| other.cmp(rid))
     }
+}
+
+/// A dot and the tag of its version, in the input of a hash. The layout must never change.
+fn dot_hash_input(dot: &Dot, tag: u8) -> [u8; DOT_HASH_BYTES] {
+    let mut bytes = [tag; DOT_HASH_BYTES];
+    bytes[..16].copy_from_slice(&dot.actor.node.0);
+    bytes[16..24].copy_from_slice(&dot.actor.life.0.to_le_bytes());
+    bytes[24..32].copy_from_slice(&dot.counter.to_le_bytes());
+    bytes
 }
 
 #[cfg(test)]

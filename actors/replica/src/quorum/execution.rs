@@ -11,7 +11,7 @@
 use super::footprint;
 use super::merge::merge;
 use super::mint::mint;
-use super::operation::{KeyOperation, OperationError, complete, decode_metadata, encoded};
+use super::operation::{KeyOperation, OperationError, complete, decode_metadata, digest, encoded, newest};
 use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::{is_covered, is_dead};
 use crate::shard::{Shard, StoredState};
@@ -123,12 +123,8 @@ impl KeyOperation {
                     gc_generation,
                 }
             }
-            ReadMode::Digest => {
-                ReplicaReply::Digest { digest: decode_metadata(stored)?.digest(), gc_generation }
-            }
-            ReadMode::Stamp => {
-                ReplicaReply::Stamp { newest: decode_metadata(stored)?.newest(), has_cells, gc_generation }
-            }
+            ReadMode::Digest => ReplicaReply::Digest { digest: digest(stored)?, gc_generation },
+            ReadMode::Stamp => ReplicaReply::Stamp { newest: newest(stored)?, has_cells, gc_generation },
         };
         // A timestamp without its writer covers no cell.
         if want == ReadMode::Stamp || (self.is_answered_from_memory(shard) && !has_cells) {

@@ -31,7 +31,7 @@ pub(super) fn merge(
     }
     let shrink = |state: &mut KeyState| due_by_ms.is_some_and(|ms| state.shrink(ms));
     let mut other = decode_sent(sent, minter, is_linearizable)?;
-    if stored.entry.is_none() {
+    if stored.entry.as_ref().is_none_or(|entry| entry.is_replaced_by(&other)) {
         let encoded = if shrink(&mut other) { other.encode() } else { sent.clone() };
         return Ok((other != KeyState::default()).then_some((other, encoded)));
     }

@@ -14,7 +14,7 @@
 //! Invariant (I-1): each counter value is used once, under an instance ID that no other shard has, and a
 //! known request ID is never minted again. The caller appends the new state before it sends any reply.
 
-use super::operation::{OperationError, complete, decode_metadata, updated};
+use super::operation::{OperationError, complete, decode_metadata, newest, updated};
 use crate::shard::{Minter, Shard, StoredState};
 use anser_machine::Now;
 use anser_model::state::{MintError, Minted, SIBLING_BYTES_MAX, Stamp, Supersedes, Write, body_bytes};
@@ -43,9 +43,8 @@ pub(super) fn mint(
 
 /// Whether the coordinator of an unread put would have acted differently, had it read this replica (I-249).
 pub(crate) fn is_outdated(stored: &StoredState, write: &Write) -> Result<bool, OperationError> {
-    let state = decode_metadata(stored)?;
-    let is_replaceable = state.newest() < write.issued && !state.has_cells();
-    Ok(!is_replaceable && !state.knows(&write.rid))
+    let is_replaceable = newest(stored)? < write.issued && !stored.has_cells();
+    Ok(!is_replaceable && !decode_metadata(stored)?.knows(&write.rid))
 }
 
 /// Checks `write`, and adds it to `state` with the shard's next dot.

@@ -5,7 +5,7 @@ use crate::shard::{Shard, StoredState};
 use alloc::boxed::Box;
 use anser_model::merkle::TreeId;
 use anser_model::state::Write;
-use anser_model::{Key, KeyState};
+use anser_model::{Hlc, Key, KeyState};
 use anser_proto::Refusal;
 use anser_proto::consensus::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::{KeyLocation, ReadMode};
@@ -115,6 +115,16 @@ pub(super) fn decode_metadata(stored: &StoredState) -> Result<KeyState, Operatio
         Some(head @ Stored::Head(_)) => head.without_values().map_err(|_| OperationError::CorruptState),
         Some(Stored::State(_)) | None => decode(stored),
     }
+}
+
+/// The greatest timestamp in the state.
+pub(super) fn newest(stored: &StoredState) -> Result<Hlc, OperationError> {
+    stored.entry.as_ref().map_or(Ok(Hlc::default()), Stored::newest).map_err(|_| OperationError::CorruptState)
+}
+
+pub(super) fn digest(stored: &StoredState) -> Result<u64, OperationError> {
+    let Some(entry) = &stored.entry else { return Ok(KeyState::default().digest()) };
+    entry.digest().map_err(|_| OperationError::CorruptState)
 }
 
 /// Applies `change`, which must have no other effect, and returns the new state. A head suffices if the

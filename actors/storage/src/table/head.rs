@@ -15,7 +15,7 @@ use anser_machine::{DamagedPart, TableId};
 use anser_model::encoding::{ByteReader, put_length, put_varint};
 use anser_model::merkle::Fingerprint;
 use anser_model::state::BadState;
-use anser_model::{KeyState, RequestId};
+use anser_model::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
 
 /// The purge marker: the empty state with which tombstone GC overwrites a key.
@@ -151,6 +151,27 @@ impl Stored {
     /// The state with empty values, which is the same for a head and its complete state.
     pub fn without_values(&self) -> Result<KeyState, BadState> {
         KeyState::decode_without_values(self.metadata())
+    }
+
+    /// The state's greatest timestamp.
+    pub fn newest(&self) -> Result<Hlc, BadState> {
+        match KeyState::encoded_newest(self.metadata()) {
+            Some(newest) => Ok(newest),
+            None => Ok(KeyState::decode_shared(self.metadata())?.newest()),
+        }
+    }
+
+    /// The state's digest.
+    pub fn digest(&self) -> Result<u64, BadState> {
+        match KeyState::encoded_digest(self.metadata()) {
+            Some(digest) => Ok(digest),
+            None => Ok(KeyState::decode_shared(self.metadata())?.digest()),
+        }
+    }
+
+    /// Whether `newer` is certainly its merge with this state. The values are not needed.
+    pub fn is_replaced_by(&self, newer: &KeyState) -> bool {
+        newer.replaces_encoded(self.metadata())
     }
 
     /// The state's fingerprint under an encoded store key.
