@@ -156,14 +156,12 @@ impl ShardRequests {
 
     /// Admits an operation and executes it: immediately, after a hold, or once its key is read from disk.
     pub fn submit(&mut self, shard: &mut Shard, now: Now, operation: KeyOperation, out: &mut Outbox) {
-        if !self.admit(shard, now, &operation, out) {
-            return;
-        }
+        let Some(position) = self.admit(shard, now, &operation, out) else { return };
         // A snapshot needs an instant at which no replica changes. The write is submitted again afterwards.
         if HeldOperations::must_wait(shard, &operation) {
             return self.held.push(shard, operation, out);
         }
-        self.look_up(shard, now, operation, out);
+        self.look_up(shard, now, operation, position, out);
     }
 
     /// The damage, should the block that a lookup or scan reads with `ticket` be bad.

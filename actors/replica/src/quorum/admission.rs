@@ -23,6 +23,7 @@ use crate::requester::Requester;
 use crate::shard::Shard;
 use crate::shard::assignment::ShardAssignment;
 use anser_model::merkle::TreeId;
+use anser_model::ring::KeyPosition;
 use anser_model::state::Supersedes;
 use anser_model::{GcGeneration, KeyspaceId, PartitionId, RingVersion};
 use anser_proto::consensus::register::{RegisterAction, RegisterRequest};
@@ -31,7 +32,13 @@ use anser_proto::{Refusal, Role, Tick};
 use core::cmp::Ordering;
 
 /// Checks an operation on a key. A lost replica accepts replicated writes only, and so does a hole.
-pub(crate) fn admit_operation(shard: &Shard, hints: &Hints, operation: &KeyOperation) -> Result<(), Refusal> {
+///
+/// Returns the key's position in its partition, so that the lookup need not hash the key again.
+pub(crate) fn admit_operation(
+    shard: &Shard,
+    hints: &Hints,
+    operation: &KeyOperation,
+) -> Result<KeyPosition, Refusal> {
     // `DiskFailed` would leave every unread put in doubt, for as long as the shard stays stopped.
     if matches!(operation.action, KeyAction::MintRemote { .. }) && shard.serving().is_err() {
         return Err(Refusal::NotServing);
@@ -75,12 +82,14 @@ pub(crate) fn admit_operation(shard: &Shard, hints: &Hints, operation: &KeyOpera
         KeyAction::Read(_) | KeyAction::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
         KeyAction::Erase(_) => ring.accepts_writes(keyspace, partition),
     };
+    let (hashed_partition, position) = ring.position_of(keyspace, &operation.key);
     // A key stored under the wrong partition would never be found again.
-    if !is_responsible || ring.partition_of(keyspace, &operation.key) != partition {
+    if !is_responsible || hashed_partition != partition {
         return Err(Refusal::NotServing);
     }
     check_holes(shard, ring, operation)?;
-    check_gc_generation(shard, gc_generation)
+    check_gc_generation(shard, gc_generation)?;
+    Ok(position)
 }
 
 /// Refuses the state of a remote mint whose minter may have been rebuilt from this replica since (I-251).

@@ -10,6 +10,7 @@ use crate::quorum::operation::{KeyAction, KeyOperation, OperationError};
 use crate::shard::{Shard, ShardNotice, StoredState};
 use alloc::vec::Vec;
 use anser_machine::{Count, Now, Outbox};
+use anser_model::ring::KeyPosition;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Body, Envelope, Refusal};
 use anser_storage::{Lookup, PendingLookup, StoreKey, Stored};
@@ -82,9 +83,16 @@ pub(crate) fn prefetch(shard: &Shard, messages: &[Envelope]) {
 
 impl ShardRequests {
     /// Executes an operation now, or queues it until its key has been read from disk.
-    pub(super) fn look_up(&mut self, shard: &mut Shard, now: Now, operation: KeyOperation, out: &mut Outbox) {
-        let Some(ring) = &shard.assignment else { return };
-        let key = ring.store_key(operation.place.partition, operation.place.keyspace, &operation.key);
+    pub(super) fn look_up(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        operation: KeyOperation,
+        position: KeyPosition,
+        out: &mut Outbox,
+    ) {
+        let key =
+            StoreKey::new(operation.place.partition, operation.place.keyspace, position, &operation.key);
         // Earlier operations on this key wait for a block. A write that overtook them would make the state in
         // that block outdated, so this operation queues behind them.
         if self.fetches.is_pending(&key) {
@@ -145,7 +153,7 @@ impl ShardRequests {
         // The ring may have changed too, or a hole opened. Each operation that is still admitted updates
         // `stored`, so the next one builds on its result without another lookup.
         let finishes = |operation: &KeyOperation| {
-            !self.admit(shard, now, operation, out)
+            self.admit(shard, now, operation, out).is_none()
                 || self.execute(shard, now, operation, &key, &mut stored, out) == Execution::Finished
         };
         // The operations behind one that needs the values wait with it, which keeps their order.
@@ -158,13 +166,22 @@ impl ShardRequests {
         }
     }
 
-    /// Whether an operation may run now; refuses it if not. Repeated after a wait, since the ring may change.
-    pub(super) fn admit(&self, shard: &Shard, now: Now, operation: &KeyOperation, out: &mut Outbox) -> bool {
-        !operation.requester.has_expired(now)
-            && admission::admit_operation(shard, &self.hints, operation)
-                .and_then(|()| admission::admit_adoption(&self.peer_reads, operation))
-                .inspect_err(|refusal| shard.refuse(&operation.requester, *refusal, out))
-                .is_ok()
+    /// Returns the key's position if an operation may run now, and refuses it if not. Repeated after a wait,
+    /// since the ring may change.
+    pub(super) fn admit(
+        &self,
+        shard: &Shard,
+        now: Now,
+        operation: &KeyOperation,
+        out: &mut Outbox,
+    ) -> Option<KeyPosition> {
+        if operation.requester.has_expired(now) {
+            return None;
+        }
+        admission::admit_operation(shard, &self.hints, operation)
+            .and_then(|position| admission::admit_adoption(&self.peer_reads, operation).map(|()| position))
+            .inspect_err(|refusal| shard.refuse(&operation.requester, *refusal, out))
+            .ok()
     }
 
     /// Executes an admitted operation, and updates `stored` to the resulting state.

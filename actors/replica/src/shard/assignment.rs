@@ -14,7 +14,9 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::level::ReplicaSite;
 use anser_model::merkle::TreeId;
-use anser_model::ring::{DcName, Durability, Keyspace, MemberState, Move, QuorumKind, Record, Replicas};
+use anser_model::ring::{
+    DcName, Durability, KeyPosition, Keyspace, MemberState, Move, QuorumKind, Record, Replicas,
+};
 use anser_model::{DirectoryId, Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::KeySpan;
 use anser_storage::StoreKey;
@@ -403,6 +405,10 @@ impl ShardAssignment {
     pub fn first_word(&self, keyspace: KeyspaceId, key: &Key) -> u64 {
         let (partition, within) = self.record.position_of(keyspace, key);
         StoreKey::first_word(partition, keyspace, within)
+    }
+
+    pub fn position_of(&self, keyspace: KeyspaceId, key: &Key) -> (PartitionId, KeyPosition) {
+        self.record.position_of(keyspace, key)
     }
 
     pub fn partition_of(&self, keyspace: KeyspaceId, key: &Key) -> PartitionId {

@@ -4,7 +4,6 @@
 
 use crate::id::{KeyspaceId, PartitionId};
 use crate::key::Key;
-use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Keys up to this length are hashed without an allocation.
@@ -47,9 +46,15 @@ pub(super) fn position_of_bytes(
 }
 
 fn key_hash(seed: u64, keyspace: KeyspaceId, key: &[u8]) -> u64 {
-    let mut input = SmallVec::<[u8; 4 + SHORT_KEY_BYTES]>::from_slice(&keyspace.0.to_le_bytes());
-    input.extend_from_slice(key);
-    xxh3_64_with_seed(&input, seed)
+    let prefix = keyspace.0.to_le_bytes();
+    let mut buffer = [0; 4 + SHORT_KEY_BYTES];
+    let Some(input) = buffer.get_mut(..prefix.len() + key.len()) else {
+        return xxh3_64_with_seed(&[&prefix, key].concat(), seed);
+    };
+    let (start, rest) = input.split_at_mut(prefix.len());
+    start.copy_from_slice(&prefix);
+    rest.copy_from_slice(key);
+    xxh3_64_with_seed(input, seed)
 }
 
 #[cfg(test)]
