@@ -8,6 +8,7 @@ use crate::admission::{MessageKind, kind_of};
 use crate::batch::EventBatch;
 use crate::meter;
 use crate::shared::HostState;
+use crate::stopwatch::StepStopwatch;
 use crate::supervision::PanicPhase;
 use anser_machine::{DiskRequest, Effect, Event, Fact, Now};
 use anser_proto::{Envelope, Refusal, Tick};
@@ -36,11 +37,12 @@ impl ActorHost {
             machine.note_mailbox_wait(u64::try_from((begun - *opened).as_micros()).unwrap_or(u64::MAX));
         }
         let mut is_first = true;
+        let mut stopwatch = StepStopwatch::new(begun);
         while self.budget > 0 {
             let Some(event) = self.batch.next() else { break };
             self.taken += 1;
             self.take(now, event);
-            if self.turn_time + begun.elapsed() >= TURN_TIME_MAX {
+            if stopwatch.after_step().is_some_and(|elapsed| self.turn_time + elapsed >= TURN_TIME_MAX) {
                 self.budget = 0;
             }
             // Only after the first step, so that the batch still shrinks if prefetching panics every time.

@@ -20,6 +20,7 @@ mod meter;
 mod restart;
 mod shared;
 mod start;
+mod stopwatch;
 mod supervision;
 #[cfg(test)]
 mod tests;
