@@ -27,7 +27,7 @@ use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
 use crate::quorum::put::minters::PutSender;
 use crate::quorum::relay::Relayed;
 use crate::quorum::requester::Requester;
-use crate::quorum::timers::{OpNumber, OpTimers, earlier};
+use crate::quorum::timers::{OpMap, OpNumber, OpTimers, earlier};
 use crate::quorum::view::{Attempt, View, split_seq};
 use crate::types::update::{Updates, is_slow_notice};
 use alloc::boxed::Box;
@@ -45,7 +45,7 @@ use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 #[derive(Debug)]
 pub struct Coordinator {
     view: View,
-    operations: BTreeMap<OpNumber, InFlight>,
+    operations: OpMap<InFlight>,
     timers: OpTimers,
     registers: Registers,
     updates: Updates,
@@ -121,7 +121,7 @@ impl Coordinator {
     pub fn new(config: Config) -> Coordinator {
         Coordinator {
             view: View::new(config),
-            operations: BTreeMap::new(),
+            operations: OpMap::default(),
             timers: OpTimers::default(),
             registers: Registers::default(),
             updates: Updates::default(),

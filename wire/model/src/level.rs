@@ -170,7 +170,7 @@ impl Requirement {
 
     /// Whether responses from the nodes selected by `answered` suffice.
     pub fn met_if(&self, answered: impl Fn(&NodeId) -> bool) -> bool {
-        self.groups.iter().all(|(group, count)| group.iter().filter(|node| answered(node)).count() >= *count)
+        self.groups.iter().all(|(group, count)| has_at_least(group, *count, &answered))
     }
 
     /// Whether the requirement can still be met if the `silent` nodes never respond.
@@ -181,9 +181,7 @@ impl Requirement {
     /// The nodes that have not responded, from every group that is still short. Empty once the requirement is
     /// met.
     pub fn lacking(&self, answered: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
-        let groups = self.groups.iter();
-        let short =
-            groups.filter(|(group, count)| group.iter().filter(|node| answered(node)).count() < *count);
+        let short = self.groups.iter().filter(|(group, count)| !has_at_least(group, *count, &answered));
         short.flat_map(|(group, _)| group).filter(|node| !answered(node)).copied().collect()
     }
 
@@ -236,6 +234,11 @@ impl fmt::Display for Level {
             Level::EachQuorum => "each_quorum",
         })
     }
+}
+
+/// Whether `count` nodes of a group have answered. It examines no further nodes once they have.
+fn has_at_least(group: &[NodeId], count: usize, answered: impl Fn(&NodeId) -> bool) -> bool {
+    group.iter().filter(|node| answered(node)).take(count).count() == count
 }
 
 #[cfg(test)]

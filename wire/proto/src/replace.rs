@@ -4,7 +4,7 @@
 //! variant of [`ContextArg`], since the SDK has released that type as exhaustive.
 
 use crate::client::ContextArg;
-use alloc::format;
+use alloc::string::String;
 
 /// The expiry time of a value that never expires, even in a keyspace with a TTL. It is stored as no expiry.
 pub const EXPIRES_NEVER: u64 = u64::MAX;
@@ -18,7 +18,11 @@ pub const ORDERED: &str = ">";
 /// The context of a put that supersedes all older versions on every replica. With the token of a read, the
 /// put is accepted only with a timestamp after every version of that read.
 pub fn context(read: Option<&str>) -> ContextArg {
-    ContextArg::Token(format!("{MARKER}{}", read.unwrap_or_default()))
+    let read = read.unwrap_or_default();
+    let mut text = String::with_capacity(MARKER.len_utf8() + read.len());
+    text.push(MARKER);
+    text.push_str(read);
+    ContextArg::Token(text)
 }
 
 /// The context of a replacing put that stands for a `Set` command. Its first attempt is refused, without

@@ -3,9 +3,8 @@
 use super::Coordinator;
 use crate::quorum::operation::{Cx, Input};
 use crate::quorum::route::Ring;
-use crate::quorum::timers::OpNumber;
+use crate::quorum::timers::numbers_of;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 use anser_machine::{DiskSpace, Now, Outbox, Peers, ReplicaSummary, SpaceLevel};
 use anser_model::ring::Record;
 
@@ -63,8 +62,7 @@ impl Coordinator {
 
     /// Passes `input` to every operation and update. Only rare events need this full scan.
     fn broadcast(&mut self, input: &Input<'_>, now: Now, out: &mut Outbox) {
-        let operations: Vec<OpNumber> = self.operations.keys().copied().collect();
-        for op in operations {
+        for op in numbers_of(&self.operations) {
             let Some(operation) = self.operations.get_mut(&op) else { continue };
             let progress = operation.work.on(input.clone(), &mut Cx { view: &mut self.view, now, out });
             self.apply(op, progress, now, out);

@@ -3,10 +3,23 @@
 //! An entry may be earlier than necessary. Its operation then wakes spuriously, and registers its next time.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use anser_proto::Tick;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 
 /// Identifies an operation within this coordinator.
 pub(crate) type OpNumber = u64;
+
+/// Operations by number. The numbers are this coordinator's own, so a fixed seed is safe.
+pub(crate) type OpMap<T> = HashMap<OpNumber, T, FixedState>;
+
+/// The numbers in a map, oldest first. The map's own order differs between platforms.
+pub(crate) fn numbers_of<T>(operations: &OpMap<T>) -> Vec<OpNumber> {
+    let mut numbers: Vec<OpNumber> = operations.keys().copied().collect();
+    numbers.sort_unstable();
+    numbers
+}
 
 /// One entry per operation.
 #[derive(Debug, Default)]

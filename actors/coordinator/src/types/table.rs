@@ -1,8 +1,7 @@
 //! A set of state machines by operation number, each with one timer.
 
-use crate::quorum::timers::{OpNumber, OpTimers};
+use crate::quorum::timers::{OpMap, OpNumber, OpTimers, numbers_of};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_proto::Tick;
 
@@ -12,13 +11,13 @@ pub(crate) const NEVER: Tick = Tick(u64::MAX);
 #[derive(Debug)]
 pub(crate) struct OpTable<T> {
     /// Each entry with the time under which it is registered in `timers`.
-    entries: BTreeMap<OpNumber, (Tick, Box<T>)>,
+    entries: OpMap<(Tick, Box<T>)>,
     timers: OpTimers,
 }
 
 impl<T> Default for OpTable<T> {
     fn default() -> OpTable<T> {
-        OpTable { entries: BTreeMap::new(), timers: OpTimers::default() }
+        OpTable { entries: OpMap::default(), timers: OpTimers::default() }
     }
 }
 
@@ -47,7 +46,7 @@ impl<T> OpTable<T> {
     }
 
     pub fn numbers(&self) -> Vec<OpNumber> {
-        self.entries.keys().copied().collect()
+        numbers_of(&self.entries)
     }
 
     /// Wakes the entry at `at` or earlier, but after `now`, so that a loop over due timers terminates.

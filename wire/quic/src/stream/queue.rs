@@ -74,6 +74,7 @@ struct Inner {
 struct Queued {
     envelope: Envelope,
     since: Tick,
+    weight: usize,
 }
 
 /// The bytes that a message is charged against limits.
@@ -115,7 +116,7 @@ impl SendQueue {
             return Err(Box::new(envelope));
         }
         inner.bytes += weight;
-        inner.queued.push_back(Queued { envelope, since: now });
+        inner.queued.push_back(Queued { envelope, since: now, weight });
         Ok(())
     }
 
@@ -139,8 +140,7 @@ impl SendQueue {
     pub fn take(&self, bytes_max: usize, into: &mut Vec<Envelope>) -> usize {
         let mut inner = self.lock();
         let mut bytes = 0;
-        while let Some(next) = inner.queued.front() {
-            let weight = weight(&next.envelope);
+        while let Some(&Queued { weight, .. }) = inner.queued.front() {
             if !into.is_empty() && (bytes + weight > bytes_max || into.len() >= BATCH_MAX) {
                 break;
             }
@@ -212,7 +212,7 @@ impl SendQueue {
             return Vec::new();
         }
         let (expired, remaining): (VecDeque<_>, VecDeque<_>) = inner.queued.drain(..).partition(stale);
-        inner.bytes = remaining.iter().map(|queued| weight(&queued.envelope)).sum();
+        inner.bytes = remaining.iter().map(|queued| queued.weight).sum();
         inner.queued = remaining;
         expired.into_iter().map(|queued| queued.envelope).collect()
     }

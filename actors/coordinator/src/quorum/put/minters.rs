@@ -8,7 +8,7 @@ use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::state::Write;
-use anser_model::{Key, Level, NodeId, RequestId, minter_order};
+use anser_model::{Key, Level, NodeId, RequestId, minter_rank};
 use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 
 /// A caller's rules for the minting of its put. A plain put follows those of its [`PutSender`].
@@ -88,6 +88,18 @@ pub(crate) struct MintOrder {
 
 /// The live replicas in the order to try, local data centre first; and the fallback nodes, this node first.
 pub(crate) fn any_replica(view: &View, plan: &Plan, rid: RequestId, is_sloppy: bool) -> MintOrder {
+    // The order follows from the request ID, so a retry at any coordinator reaches the same minter first.
+    let rank = minter_rank(rid);
+    ranked_replicas(view, plan, is_sloppy, |node| (view.peer_state(node), !plan.is_local(node), rank(node)))
+}
+
+/// The live replicas, lowest `rank` first; and the fallback nodes, this node first.
+pub(crate) fn ranked_replicas<R: Ord>(
+    view: &View,
+    plan: &Plan,
+    is_sloppy: bool,
+    rank: impl Fn(&NodeId) -> R,
+) -> MintOrder {
     // A coordinator in another data centre would apply a local level to its own replicas.
     let near_only = match plan.level {
         Level::LocalOne | Level::LocalQuorum => true,
@@ -95,11 +107,9 @@ pub(crate) fn any_replica(view: &View, plan: &Plan, rid: RequestId, is_sloppy: b
     };
     let replicas =
         plan.replicas.iter().filter(|replica| !replica.is_incoming && (replica.local || !near_only));
-    let nodes: Vec<NodeId> =
+    let mut order: Vec<NodeId> =
         replicas.map(|replica| replica.node).filter(|node| !view.is_dead(node)).collect();
-    // The order follows from the request ID, so a retry at any coordinator reaches the same minter first.
-    let mut order = minter_order(rid, &nodes);
-    order.sort_by_key(|node| (view.peer_state(node), !plan.is_local(node)));
+    order.sort_unstable_by_key(rank);
     let is_near =
         |fallback: &&FallbackNode| !near_only || fallback.replicas.iter().any(|near| plan.is_local(near));
     let fallbacks = plan.fallbacks.iter().filter(|fallback| is_sloppy && !view.is_dead(&fallback.node));

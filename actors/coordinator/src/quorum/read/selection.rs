@@ -6,29 +6,21 @@ use crate::quorum::view::View;
 use alloc::vec::Vec;
 use anser_model::{NodeId, Requirement};
 use anser_proto::Tick;
+use anser_proto::quorum::gossip::PeerState;
 
 /// The live replicas, best first: the local one, then by gossip state, data centre and latency.
 pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
     let me = view.config.me;
-    let mut ranked: Vec<_> = plan
-        .replicas
-        .iter()
-        .filter(|replica| !view.is_dead(&replica.node))
-        .map(|replica| {
-            let is_other = replica.node != me;
-            (
-                is_other,
-                view.peer_state(&replica.node),
-                !replica.local,
-                view.latency.mean_us(&replica.node),
-                replica.node,
-            )
-        })
-        .collect();
-    ranked.sort_by_key(|(is_other, peer_state, remote, mean_us, _)| {
-        (*is_other, *peer_state, *remote, *mean_us)
-    });
-    ranked.into_iter().map(|(.., node)| node).collect()
+    let mut ranked = Vec::with_capacity(plan.replicas.len());
+    for replica in &plan.replicas {
+        let node = replica.node;
+        let peer_state = view.peer_state(&node);
+        if peer_state != PeerState::Dead {
+            ranked.push(((node != me, peer_state, !replica.local, view.latency.mean_us(&node)), node));
+        }
+    }
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, node)| node).collect()
 }
 
 /// Occasionally picks a candidate beyond the first `count` for a latency probe.

@@ -114,8 +114,8 @@ impl Presence {
     pub fn reprobe(&mut self, update: &RoutedUpdate, cx: &mut Cx<'_>) {
         let now = cx.now.tick;
         for node in update.write.current_replicas() {
-            let is_due = self.tracker.peer(node).probed_at.plus_ms(REPROBE_MS) <= now;
-            if is_due && self.tracker.is_avoided(node, now) && !cx.view.is_dead(node) {
+            let is_due = || self.tracker.peer(node).probed_at.plus_ms(REPROBE_MS) <= now;
+            if self.tracker.is_avoided(node, now) && is_due() && !cx.view.is_dead(node) {
                 self.tracker.avoid(*node, now);
                 self.probe(*node, cx.view.next_number(), update, None, cx);
             }

@@ -9,7 +9,7 @@
 
 use crate::quorum::failure::Setback;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
-use crate::quorum::put::minters::{MintOrder, MintRequest, Minters, PutSender, any_replica};
+use crate::quorum::put::minters::{MintOrder, MintRequest, Minters, PutSender, any_replica, ranked_replicas};
 use crate::quorum::put::{PutOperation, ValidatedPut};
 use crate::quorum::view::{Attempt, RequestHeader, View};
 use crate::quorum::write::QuorumWrite;
@@ -59,15 +59,19 @@ struct RemoteMint {
 
 impl Minters for SetMinters {
     fn order(&self, write: &QuorumWrite, rid: RequestId, view: &View) -> MintOrder {
-        let mut order = any_replica(view, write.plan(), rid, write.is_sloppy());
         match self.first {
-            FirstMinter::Local => order.replicas.sort_by_key(|node| *node != view.config.me),
+            FirstMinter::Local => {
+                let mut order = any_replica(view, write.plan(), rid, write.is_sloppy());
+                order.replicas.sort_by_key(|node| *node != view.config.me);
+                order
+            }
             FirstMinter::Executor(executor) | FirstMinter::Remote { executor, .. } => {
                 let rank = executor_rank(write.key());
-                order.replicas.sort_by_key(|node| (*node != executor, view.peer_state(node), rank(node)));
+                let after_executor =
+                    |node: &NodeId| (*node != executor).then(|| (view.peer_state(node), rank(node)));
+                ranked_replicas(view, write.plan(), write.is_sloppy(), after_executor)
             }
         }
-        order
     }
 
     fn sender(&self) -> Option<PutSender> {
