@@ -75,6 +75,7 @@ DIRECTORIES = {
     "node/console/": Impact(RUST_CHECKS | {"console"}, package="anser-node"),
     "tests/cluster/": Impact(RUST_CHECKS, test_binaries=(CLUSTER_TESTS,)),
     "tests/mutations/": Impact(frozenset({"python", "mutations"})),
+    "tests/budgets/": Impact(RUST_CHECKS, test_binaries=("anser/budgets",)),
     "tests/properties/": Impact(RUST_CHECKS, test_binaries=("anser/properties",)),
     "tests/redis/sentinel_clients/": Impact(frozenset({"python", "shell", "sentinel"})),
     # A cluster test restores a released backup.

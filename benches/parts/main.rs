@@ -3,7 +3,10 @@
 //! Run with `cargo measure parts`. `cargo test-benches` runs each case once. There are no pass/fail
 //! thresholds: results vary with machine load, so compare only within one run.
 
+#[path = "../../tests/budgets/machines.rs"]
+mod machines;
 mod round;
+#[path = "../../tests/budgets/sample.rs"]
 mod sample;
 
 use criterion::Criterion;

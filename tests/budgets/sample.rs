@@ -1,4 +1,4 @@
-//! Sample data for the microbenchmark, with 16-byte keys and 100-byte values.
+//! Sample data for the state machines, with 16-byte keys and 100-byte values.
 
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
 use anser_model::{ClusterId, DirectoryId, Hlc, Key, Member, NodeId, RequestId};
