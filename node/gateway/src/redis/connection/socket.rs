@@ -234,3 +234,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisSocket<S> {
         let _ = tokio::time::timeout(LINGER, closing).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::future::poll_fn;
+    use tokio::task::coop;
+
+    #[tokio::test]
+    async fn spent_budget_of_the_task_is_no_pause_of_the_client() {
+        let (mut client, stream) = tokio::io::duplex(64);
+        let mut socket = RedisSocket::new(stream, Arc::default());
+        client.write_all(b"DEL jobs\n").await.unwrap();
+        while coop::has_budget_remaining() {
+            coop::consume_budget().await;
+        }
+        let mut read = async || poll_fn(|cx| Poll::Ready((socket.read(cx), socket.pause()))).await;
+        assert_eq!(read().await, (false, None));
+        tokio::task::yield_now().await;
+        assert_eq!(read().await, (true, None));
+        assert_eq!(read().await, (false, Some(9)));
+    }
+}

@@ -238,9 +238,11 @@ impl Clients {
         let bytes = own_bytes + self.broadcast_bytes.get();
         while bytes > self.allowed_bytes() {
             let remaining = usages.iter().filter(|(client, _)| !client.is_evicted());
-            // A connection without memory would free nothing for a pledged one.
-            let remaining = remaining.filter(|(_, usage)| usage.total() > 0);
-            let largest = remaining.max_by_key(|(client, usage)| (!client.is_pledged(), usage.total()));
+            let pledged = remaining.clone().filter(|(client, _)| client.is_pledged());
+            // If the pledged connections alone exceed the budget, closing the others would not save them.
+            let can_spare = pledged.map(|(_, usage)| usage.total()).sum::<usize>() <= self.bytes_max;
+            let largest =
+                remaining.max_by_key(|(client, usage)| (can_spare && !client.is_pledged(), usage.total()));
             let Some((largest, usage)) = largest else { return };
             self.evict(largest, *usage);
         }
@@ -314,6 +316,7 @@ mod tests {
         clients.report(&other, own(40));
         assert_eq!([&pledged, &other].map(|client| client.is_evicted()), [false, true]);
         clients.remove(&other);
+        clients.report(&idle, own(1));
         clients.report(&pledged, own(101));
         assert_eq!([&pledged, &idle].map(|client| client.is_evicted()), [true, false]);
     }

@@ -1,17 +1,18 @@
 //! The order in which a block that runs per key writes its keys.
 //!
 //! Invariant (I-333): a block that is too large for a transaction writes its lists, sets, sorted sets and
-//! streams only after all its other writes have succeeded. Applications keep the IDs of jobs in those, and
-//! a worker drops an ID whose job it does not find. Only the keys that it merely removes from come later
-//! still, so that a block that moves jobs never removes a job that it has failed to add.
+//! streams after its other writes. Applications keep the IDs of jobs in those, and a worker drops an ID whose
+//! job it does not find. Only the keys that it merely removes from come later still, so that a block that
+//! moves jobs never removes a job that it has failed to add. A refusal withholds the later writes, apart from
+//! the pushes of a block that has removed data already.
 //!
 //! A block that begins with deletes of keys or fields runs those that precede a push before the push. It
 //! clears the old state of its jobs, which a worker must not find. A block that moves jobs can have the same
 //! commands, so the deletes wait for as many additions as they can. So does a key that both loses and gains
 //! data, and whose commands must run together.
 
-use super::plan::Item;
-use anser_model::types::operation::{Command, KeyCommand};
+use super::plan::{Item, ItemAnswer};
+use anser_model::types::operation::{Command, KeyCommand, Reply};
 use std::ops::Range;
 
 /// Whether the keys of a block wait for each other.
@@ -79,15 +80,11 @@ impl WritePositions {
             return;
         }
         self.last_write = Some(position);
-        match item {
-            Item::Command(_, Command::Key(KeyCommand::Expire { .. } | KeyCommand::Persist)) => {}
-            Item::Command(_, command) if !command.stores_data() => {
-                self.first_removal.get_or_insert(position);
-            }
-            _ => {
-                self.first_addition.get_or_insert(position);
-                self.last_addition = Some(position);
-            }
+        if is_removal(item) {
+            self.first_removal.get_or_insert(position);
+        } else if !changes_only_expiry(item) {
+            self.first_addition.get_or_insert(position);
+            self.last_addition = Some(position);
         }
     }
 }
@@ -151,13 +148,42 @@ impl KeyItems<'_> {
         self.may_add() && !self.may_remove()
     }
 
-    pub(super) fn may_remove(&self) -> bool {
+    /// Whether the items have removed data, given their answers. A script's answer does not show that, so any
+    /// writing script counts.
+    pub(super) fn has_removed(&self, answers: &[ItemAnswer]) -> bool {
+        self.items.iter().zip(answers).any(|(item, answer)| match answer {
+            ItemAnswer::Reply(reply) => is_removal(item) && !has_found_nothing(reply),
+            ItemAnswer::Frame(_) => item.is_script() && item.may_write(),
+        })
+    }
+
+    fn may_remove(&self) -> bool {
         self.positions.first_removal.is_some()
             || self.items.iter().any(|item| item.is_script() && item.may_write())
     }
 
     fn only_removes(&self) -> bool {
         self.positions.last_write.is_some() && !self.may_add()
+    }
+}
+
+fn changes_only_expiry(item: &Item) -> bool {
+    matches!(item, Item::Command(_, Command::Key(KeyCommand::Expire { .. } | KeyCommand::Persist)))
+}
+
+fn is_removal(item: &Item) -> bool {
+    let stores_nothing = matches!(item, Item::Command(_, command) if !command.stores_data());
+    item.may_write() && stores_nothing && !changes_only_expiry(item)
+}
+
+/// Whether the reply of a removal shows that it has had no effect.
+fn has_found_nothing(reply: &Reply) -> bool {
+    match reply {
+        Reply::Deleted { existed } => !existed,
+        Reply::Items(items) => items.is_empty(),
+        Reply::Scored(members) => members.is_empty(),
+        Reply::Integer(0) | Reply::Nil | Reply::Rejected(_) => true,
+        _ => false,
     }
 }
 

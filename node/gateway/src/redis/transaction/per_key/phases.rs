@@ -33,6 +33,8 @@ pub(in crate::redis::transaction) struct Progress {
     pub refusal: Option<StoreError>,
     /// Whether the client needs the single replies even if another key fails.
     pub has_handed_over_data: bool,
+    /// Whether an earlier pledged phase has removed data, so that the block owes its pushes.
+    pub has_removed: bool,
 }
 
 /// A share that has no answers yet, and the place for them.
@@ -62,7 +64,7 @@ impl Shares<'_> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut deadline = Deadline::new(self.session, start_by);
         let mut withheld: Option<StoreError> = None;
-        let mut has_removed = false;
+        progress.has_removed = false;
         let phases = order.phases(self.shares.iter().map(Share::key_items));
         let pledged = order.exposed_phases(self.shares.iter().map(Share::key_items), &phases);
         for phase in WritePhase::ALL {
@@ -79,7 +81,7 @@ impl Shares<'_> {
             let mut due = VecDeque::new();
             let pending = self.shares.iter().zip(&mut all).zip(&phases);
             for ((share, place), _) in pending.filter(|(_, own)| **own == phase) {
-                let is_owed = has_removed && share.key_items().only_adds();
+                let is_owed = progress.has_removed && share.key_items().only_adds();
                 match &withheld {
                     Some(error) if !is_owed => *place = Some(Err(error.clone())),
                     _ => due.push_back((share, place)),
@@ -93,13 +95,12 @@ impl Shares<'_> {
             let must_stop = flow?.is_break();
             let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
             let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
-            has_removed |= is_pledged
-                && results.clone().any(|(share, answers)| answers.is_ok() && share.key_items().may_remove());
-            if progress.parts.has_failed() || (must_stop && !has_removed) {
+            progress.has_removed |= is_pledged && results.clone().any(removed_data);
+            if progress.parts.has_failed() || (must_stop && !progress.has_removed) {
                 break;
             }
             // No later write depends on a delete.
-            if withheld.is_some() || (has_removed && phase == WritePhase::LeadingDeletes) {
+            if withheld.is_some() || (progress.has_removed && phase == WritePhase::LeadingDeletes) {
                 continue;
             }
             withheld = results.find_map(refused_write).map(withheld_after);
@@ -130,7 +131,8 @@ impl Shares<'_> {
         let mut is_full = false;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         loop {
-            let starting = if is_full || progress.parts.has_failed() {
+            // The short replies of owed pushes have their reserved room.
+            let starting = if (is_full && !progress.has_removed) || progress.parts.has_failed() {
                 Vec::new()
             } else {
                 take_next(&mut waiting, &mut postponed, free_weight)
@@ -277,6 +279,10 @@ impl Progress {
         session.transaction_bytes.update(|held| held + bytes);
         self.free_bytes = self.free_bytes.saturating_sub(bytes);
     }
+}
+
+fn removed_data((share, answers): (&Share, &Answers)) -> bool {
+    answers.as_ref().is_ok_and(|answers| share.key_items().has_removed(answers.as_slice()))
 }
 
 /// The refusal of a share that would have written.

@@ -335,6 +335,20 @@ fn large_block_of_scripts_that_only_delete_runs_on_full_disks() {
 }
 
 #[test]
+fn removal_that_finds_nothing_owes_no_push() {
+    run(async |[mut client, ..], _| {
+        client.run("SETRANGE large 9999999 x").await;
+        let fresh = ["DEL job", "HSET job state queued", "HDEL job result"];
+        let refused = ["GET large", "GET large", "GET large", "DEL large", "SET large y"];
+        let mut block = large_block(request("HSET c state queued"));
+        block.splice(..0, fresh.into_iter().chain(refused).map(request));
+        client.exec(block).await;
+        assert_eq!(client.run("HGET job state").await, Frame::bulk("queued"));
+        assert_eq!(client.run(COUNT_QUEUES).await, Frame::Integer(0));
+    });
+}
+
+#[test]
 fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_refused() {
     run(async |[mut client, ..], _| {
         client.run("HSET source job payload").await;

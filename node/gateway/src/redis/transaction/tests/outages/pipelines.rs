@@ -350,3 +350,20 @@ fn pause_in_the_middle_of_a_block_does_not_end_the_protection() {
         assert_eq!(worker.run("DEL job").await, Frame::Integer(1));
     });
 }
+
+#[test]
+fn full_disk_protects_no_key() {
+    let fault = |execute: &ExecuteRequest| {
+        let is_refused = execute.key.as_bytes() == "full" && !execute.request.is_read();
+        is_refused.then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut worker, ..], _| {
+        worker.run("SET job payload").await;
+        send(&mut worker, "MULTI\nGET job\nSET full copy\nEXEC\nDEL job\n").await;
+        for _ in ["MULTI", "GET", "SET"] {
+            worker.read().await;
+        }
+        assert!(worker.read().await.is_error());
+        assert_eq!(worker.read().await, Frame::Integer(1));
+    });
+}
