@@ -34,6 +34,12 @@ class GatewayRow(NamedTuple):
     batch_operations: int = BATCH_OPERATIONS
 
 
+class SdkRow(NamedTuple):
+    """An operation of the SDK, in the available keyspace."""
+
+    operation: Literal["get", "put"]
+
+
 def key(family: str, number: int) -> str:
     """Returns a key of 16 bytes, for a family of three letters."""
     return f"{family}:{number * KEY_STRIDE % KEY_SPACE:012x}"
@@ -74,10 +80,12 @@ PREPARATIONS = [
     GatewayRow("linearizable", overwrite),
 ]
 
-ROWS = {
+ROWS: dict[str, GatewayRow | SdkRow] = {
     "redis-get": GatewayRow("available", get),
     "redis-set": GatewayRow("available", overwrite),
     "redis-incr": GatewayRow("available", increment),
+    "sdk-get": SdkRow("get"),
+    "sdk-put": SdkRow("put"),
     "linearizable-get": GatewayRow("linearizable", get),
     "linearizable-overwrite": GatewayRow("linearizable", overwrite),
     "linearizable-transaction": GatewayRow("linearizable", transaction, TRANSACTION_BATCH_OPERATIONS),

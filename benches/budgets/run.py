@@ -12,7 +12,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from contextlib import closing
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -20,13 +20,15 @@ sys.path += [str(ROOT / "tests/kit"), str(ROOT / "tests/redis")]
 import servers  # noqa: E402
 
 import budgets  # noqa: E402
+import callgrind  # noqa: E402
 import cluster  # noqa: E402
 import report  # noqa: E402
+import sdk  # noqa: E402
 from failure import Failure  # noqa: E402
 from gateway import GatewayLoad  # noqa: E402
 from meter import Meter  # noqa: E402
 from preload import Preload  # noqa: E402
-from rows import CYCLE_BATCHES, PREPARATIONS, ROWS  # noqa: E402
+from rows import CYCLE_BATCHES, PREPARATIONS, ROWS, SdkRow  # noqa: E402
 
 # With this many CPUs, a node has one shard and one request thread on any machine.
 CPUS = 2
@@ -41,6 +43,8 @@ def progress(activity: str) -> None:
 
 def parse_options() -> argparse.Namespace:
     parser = servers.arguments(__doc__)
+    client = ROOT / "target/release/budget-client"
+    parser.add_argument("--client", type=Path, default=client, help="the build of client.rs")
     names = "\n".join(ROWS)
     parser.add_argument(
         "--only", nargs="+", choices=ROWS, default=ROWS, metavar="ROW", help=f"default: all of\n{names}"
@@ -50,12 +54,19 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
+def needs_client(options: argparse.Namespace) -> bool:
+    return any(isinstance(ROWS[name], SdkRow) for name in options.only)
+
+
 def check_requirements(options: argparse.Namespace) -> None:
     for tool, package in TOOLS.items():
         if not shutil.which(tool):
             raise Failure(f"{tool} is missing; run `apt-get install {package}`")
     if not options.anser.is_file():
         raise Failure(f"{options.anser} is missing; run `cargo build --release`, or pass --anser")
+    if needs_client(options) and not options.client.is_file():
+        build = "cargo build --release -p anser-benches --bin budget-client"
+        raise Failure(f"{options.client} is missing; run `{build}`, or pass --client")
 
 
 def isolate_settings() -> None:
@@ -74,8 +85,15 @@ def write_keys(ports: list[int]) -> None:
                 load.send(batch)
 
 
-def measure_row(name: str, running: cluster.Cluster, dumps: Path | None) -> budgets.Sides:
-    with closing(GatewayLoad(ROWS[name], running.redis_ports)) as load:
+def measure_row(
+    name: str, running: cluster.Cluster, client: callgrind.Program | None, dumps: Path | None
+) -> budgets.Sides:
+    row = ROWS[name]
+    if isinstance(row, SdkRow):
+        assert client
+        meter = Meter({"nodes": running.nodes, "client": [client]}, dumps)
+        return meter.measure(name, sdk.SdkLoad(row, client))
+    with closing(GatewayLoad(row, running.redis_ports)) as load:
         return Meter({"nodes": running.nodes}, dumps).measure(name, load)
 
 
@@ -83,14 +101,20 @@ def measure(options: argparse.Namespace, directory: Path) -> budgets.Table:
     names = [name for name in ROWS if name in options.only]
     preload = Preload(directory)
     progress("starting three nodes")
-    with cluster.running(options.anser.resolve(), directory, preload) as running:
+    with ExitStack() as stack:
+        running = stack.enter_context(cluster.running(options.anser.resolve(), directory, preload))
+        client = None
+        if needs_client(options):
+            progress("connecting the SDK's client")
+            binary = options.client.resolve()
+            client = stack.enter_context(sdk.running(binary, running.client_profile, directory, preload))
         preload.slow_clocks()
         progress("writing the keys")
         write_keys(running.redis_ports)
         measured = {}
         for number, name in enumerate(names, start=1):
             progress(f"counting {name} ({number} of {len(names)})")
-            measured[name] = measure_row(name, running, options.dumps)
+            measured[name] = measure_row(name, running, client, options.dumps)
         return measured
 
 
