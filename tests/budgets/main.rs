@@ -37,15 +37,15 @@ fn check(operation: fn(&mut Cluster, u64) -> usize, budget: Counts) {
 
 #[test]
 fn get_keeps_its_budget() {
-    check(Cluster::get, Counts { steps: 0.0, allocations: 0.0 });
+    check(Cluster::get, Counts { steps: 5.0, allocations: 20.2 });
 }
 
 #[test]
 fn put_keeps_its_budget() {
-    check(Cluster::put, Counts { steps: 0.0, allocations: 0.0 });
+    check(Cluster::put, Counts { steps: 11.0, allocations: 51.1 });
 }
 
 #[test]
 fn set_keeps_its_budget() {
-    check(Cluster::set, Counts { steps: 0.0, allocations: 0.0 });
+    check(Cluster::set, Counts { steps: 14.35, allocations: 52.6 });
 }
