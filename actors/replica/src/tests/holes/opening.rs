@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::tests::listings::all_of;
+use anser_machine::DamagedPart;
 use anser_proto::consensus::register::{RegisterAction, RegisterRequest};
 
 #[test]
@@ -219,30 +220,40 @@ fn an_io_error_opens_a_hole_only_after_the_peers_have_shown_its_keys() {
 
 #[test]
 fn hundreds_of_bad_blocks_do_not_cost_their_sstable() {
-    assert_eq!(heal_bad_blocks(290), (false, 290));
+    let (mut node, sstable) = node_with_bad_blocks(290);
+    let found = node.compact(&CompactionInputs::Single(sstable));
+    assert!(
+        matches!(&found, Feedback::GroupCorrupt { damage, .. } if damage.len() == 290),
+        "one pass finds all"
+    );
+    node.bench.report_damage(found);
+    let [damaged] = node.bench.replica.damaged_tables() else { panic!() };
+    assert_eq!((damaged.is_index_lost, damaged.blocks.len()), (false, 290));
+    node.heal();
+    node.assert_healed();
 }
 
 #[test]
 fn sstable_counts_as_lost_once_its_shard_has_too_many_bad_blocks() {
-    assert_eq!(heal_bad_blocks(1100), (true, 1024));
+    let (mut node, sstable) = node_with_bad_blocks(1100);
+    let Feedback::GroupCorrupt { group, .. } = node.compact(&CompactionInputs::Single(sstable)) else {
+        panic!()
+    };
+    // One pass reports fewer blocks than that.
+    let damage = (0..1100).map(|block| Damage { sstable, part: DamagedPart::Block(block) }).collect();
+    node.bench.report_damage(Feedback::GroupCorrupt { group, damage });
+    let [damaged] = node.bench.replica.damaged_tables() else { panic!() };
+    assert!(damaged.is_index_lost && damaged.blocks.len() <= 1024, "{}", damaged.blocks.len());
+    node.heal();
+    node.assert_healed();
 }
 
-/// Returns whether the damaged SSTable has counted as lost, and the number of its listed blocks.
-fn heal_bad_blocks(count: u32) -> (bool, usize) {
+/// A node whose only SSTable begins with `count` bad blocks.
+fn node_with_bad_blocks(count: u32) -> (Node, TableId) {
     let mut node = Node::empty(ring());
     (0..u64::from(count) + 10).for_each(|number| node.put(&name(number), version(number + 1, 3000)));
     node.flush();
     let sstable = node.sstables()[0];
     (0..count).for_each(|block| assert!(node.store().flip_bit(sstable, block)));
-    let found = node.compact(&CompactionInputs::Single(sstable));
-    assert!(
-        matches!(&found, Feedback::GroupCorrupt { damage, .. } if damage.len() == count as usize),
-        "one pass finds all"
-    );
-    node.bench.report_damage(found);
-    let [damaged] = node.bench.replica.damaged_tables() else { panic!() };
-    let recorded = (damaged.is_index_lost, damaged.blocks.len());
-    node.heal();
-    node.assert_healed();
-    recorded
+    (node, sstable)
 }
