@@ -10,7 +10,7 @@
 use super::failure::Failure;
 use super::listing::CallListing;
 use super::pace::Deadline;
-use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
+use super::plan::{Evaluation, Incomplete, Item, ItemAnswer, Plan, Verdict};
 use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::outcome;
@@ -33,9 +33,19 @@ const BRIEF_ITEMS_MAX: usize = 32;
 const OVERTAKEN: &str = "another client may have written one of the script's undeclared keys since this connection \
                          ended its input; nothing was changed; pass every key in KEYS, or keep the connection open";
 
+/// The reason for which a plan is evaluated.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Commit,
+    /// Its writes are discarded.
+    Rehearsal,
+}
+
 /// The result of an evaluation that has not failed.
 enum PlanEnding {
     Complete(Verdict),
+    /// It has no effect, since it is a rehearsal.
+    Rehearsed(Evaluation),
     /// It has no effect, since it needs the listings of these patterns.
     Unlisted(Vec<Pattern>),
     /// It has no effect, since abandoned writes to some of these undeclared keys come first.
@@ -50,8 +60,9 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     // The listing limits the number of its extensions, and the deadline that of the waits.
     loop {
         // The batch confirms the undone evaluation too. A pattern from a wrong guess could match every key.
-        let patterns = match submit(plan, &listing.keys, deadline.start_by()).await? {
+        let patterns = match submit(plan, Purpose::Commit, &listing.keys, deadline.start_by()).await? {
             PlanEnding::Complete(verdict) => return Ok(verdict),
+            PlanEnding::Rehearsed(_) => return Err(unexpected_reply().into()),
             PlanEnding::Unlisted(patterns) => patterns,
             PlanEnding::Preceded(targets) => {
                 session.outwait_abandoned(&targets, deadline.start_by()).await?;
@@ -68,9 +79,19 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     }
 }
 
+/// Evaluates a plan that neither adds nor watches keys, as its commit would now. Nothing is written. Unlike a
+/// rehearsal on a copy, this also works on a large collection.
+pub(super) async fn rehearse(plan: &Plan<'_>) -> Result<Evaluation, Failure> {
+    match submit(plan, Purpose::Rehearsal, &Arc::default(), plan.start_by).await? {
+        PlanEnding::Rehearsed(evaluation) => Ok(evaluation),
+        _ => Err(unexpected_reply().into()),
+    }
+}
+
 /// Runs a plan in one batch.
 async fn submit(
     plan: &Plan<'_>,
+    purpose: Purpose,
     listing: &Arc<PatternMatches>,
     start_by: Instant,
 ) -> Result<PlanEnding, Failure> {
@@ -79,7 +100,7 @@ async fn submit(
     if started >= start_by {
         return Err(StoreError::WaitedTooLong.into());
     }
-    if session.is_backlogged.get() {
+    if purpose == Purpose::Commit && session.is_backlogged.get() {
         return Err(outcome::unread_replies().into());
     }
     check_named_keys(plan).map_err(Failure::TooLarge)?;
@@ -122,7 +143,7 @@ async fn submit(
                     biased;
                     // The batch has stopped waiting for a slow call, which will run alone.
                     () = reply.closed() => None,
-                    evaluated = evaluate(plan, *fork) => Some(evaluated),
+                    evaluated = evaluate(plan, purpose, *fork) => Some(evaluated),
                 };
                 if let Some((evaluated, verdict)) = evaluated {
                     // It replaces the result of any earlier evaluation, which the batch has discarded.
@@ -130,6 +151,12 @@ async fn submit(
                     // A batch that no longer waits evaluates the call again.
                     let _unawaited = reply.send(evaluated);
                 }
+            }
+            // Only the writes of the batch's other calls are in doubt.
+            Some(BatchMessage::Finish { outcome: CallOutcome::Unknown(_), .. }) | None
+                if purpose == Purpose::Rehearsal =>
+            {
+                return Err(StoreError::WaitedTooLong.into());
             }
             Some(BatchMessage::Finish { outcome, durable }) => {
                 return conclude(plan, outcome, durable, result, started);
@@ -175,13 +202,26 @@ fn needs_locks(plan: &Plan<'_>) -> bool {
     keys.any(|key| Some(key) != first)
 }
 
-async fn evaluate(plan: &Plan<'_>, mut fork: Workspace) -> (Evaluated, Result<PlanEnding, Failure>) {
+async fn evaluate(
+    plan: &Plan<'_>,
+    purpose: Purpose,
+    mut fork: Workspace,
+) -> (Evaluated, Result<PlanEnding, Failure>) {
     let result = run(plan, &mut fork).await;
     let unlisted = fork.unlisted();
     // Even a failure may follow from an incomplete listing.
     if !unlisted.is_empty() {
         let ending = plan.check_added_key().map(|()| PlanEnding::Unlisted(unlisted));
         return (Evaluated::Undone, ending.map_err(Failure::from));
+    }
+    if purpose == Purpose::Rehearsal {
+        let ending = result.map(|verdict| match verdict {
+            Verdict::Committed { answers, .. } => {
+                PlanEnding::Rehearsed(Evaluation { answers, changes: fork.finish() })
+            }
+            Verdict::WatchFailed => PlanEnding::Complete(verdict),
+        });
+        return (Evaluated::Undone, ending);
     }
     match result.and_then(|verdict| claim_undeclared_keys(plan, &fork, verdict)) {
         Ok(complete @ PlanEnding::Complete(_)) => (Evaluated::Completed(Box::new(fork)), Ok(complete)),

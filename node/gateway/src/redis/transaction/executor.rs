@@ -177,7 +177,6 @@ impl Block<'_> {
             free_bytes,
             refusal: None,
             has_handed_over_data: false,
-            has_removed: false,
         };
         let mut frames = first.commit(order, &mut progress, self.start_by()).await?;
         for ((action, items), shares) in self.stages.iter().zip(later) {

@@ -22,6 +22,7 @@ use anser_resp::{Combine, Frame, Pop, StreamRead};
 use foldhash::{HashMap, HashSet};
 use futures_util::StreamExt;
 use futures_util::stream;
+use std::cell::Cell;
 use std::vec::IntoIter;
 use tokio::time::Instant;
 
@@ -35,6 +36,8 @@ struct Share {
     /// See [`pace::weight`].
     weight: usize,
     positions: WritePositions,
+    /// The room that a [`pledge`] has set aside for its replies, beyond that for its errors.
+    further_bytes: Cell<usize>,
 }
 
 impl Share {
@@ -43,7 +46,7 @@ impl Share {
     }
 
     fn reserved_bytes(&self) -> usize {
-        self.items.len() * REFUSAL_BYTES
+        self.items.len() * REFUSAL_BYTES + self.further_bytes.get()
     }
 }
 
@@ -132,6 +135,7 @@ impl<'a> Shares<'a> {
                 items: Vec::new(),
                 weight: 0,
                 positions: WritePositions::default(),
+                further_bytes: Cell::new(0),
             });
         }
         let Some(share) = self.shares.get_mut(position) else { unreachable!("every position has a share") };
@@ -171,7 +175,7 @@ impl<'a> Shares<'a> {
             match result {
                 // The block cannot be a transaction, so this share will run without a rehearsal.
                 Err(Obstacle::LargeValue) if !rehearsal.reports_large => {}
-                result => _ = result?,
+                result => result?,
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use crate::redis::outcome::frame_bytes;
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
-use anser_evaluator::{Halt, KeyStep, Workspace};
+use anser_evaluator::{Halt, KeyStep, Workspace, WorkspaceChanges};
 use anser_model::types::operation::{Command, Reply, Revision};
 use anser_model::{Hlc, Key};
 use anser_resp::Frame;
@@ -91,6 +91,13 @@ impl ItemAnswer {
             ItemAnswer::Reply(_) => unexpected_reply().frame(),
         }
     }
+}
+
+/// A complete evaluation.
+pub(super) struct Evaluation {
+    /// One per item.
+    pub answers: Vec<ItemAnswer>,
+    pub changes: WorkspaceChanges,
 }
 
 /// The end of a plan that has not failed.

@@ -3,11 +3,11 @@
 //! Invariant: an evaluation is repeated only after a write that definitely had no effect.
 
 use super::failure::Failure;
-use super::plan::{Incomplete, Item, ItemAnswer, Plan, Verdict};
+use super::plan::{Evaluation, Incomplete, Item, ItemAnswer, Plan, Verdict};
 use super::request;
 use crate::redis::session::unexpected_reply;
 use crate::store::StoreError;
-use anser_evaluator::{LoadedKeys, Workspace, WorkspaceChanges};
+use anser_evaluator::{LoadedKeys, Workspace};
 use anser_model::Key;
 use anser_model::backoff;
 use anser_model::types::operation::{COMMAND_BYTES_MAX, Command, KeyCommand, PieceCommand, Reply, Revision};
@@ -41,13 +41,6 @@ struct Loaded {
     /// `None` for an absent key.
     revision: Option<Revision>,
     expires_at_ms: Option<u64>,
-}
-
-/// A complete evaluation.
-struct Evaluation {
-    /// One per item.
-    answers: Vec<ItemAnswer>,
-    changes: WorkspaceChanges,
 }
 
 /// Commits a plan whose items name only `key`.
@@ -93,17 +86,15 @@ pub(super) async fn commit(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
     Err(StoreError::WaitedTooLong.into())
 }
 
-/// Finds the obstacle that [`commit`] would meet now, or after a flush, without writing. Returns whether the
-/// plan would need disk space.
-pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: bool) -> Result<bool, Obstacle> {
+/// Finds the obstacle that [`commit`] would meet now, or after a flush, without writing.
+pub(super) async fn rehearse(plan: &Plan<'_>, key: Option<&Key>, is_flushed: bool) -> Result<(), Obstacle> {
     let mut loaded = Loaded::default();
     match key {
         Some(key) if is_flushed => loaded.snapshot.add_copy(key.clone(), None),
         Some(key) => loaded = load(plan, key).await?,
         None => {}
     }
-    let Evaluation { changes, .. } = evaluate(plan, &loaded).await?;
-    Ok(changes.writes.iter().any(|(_, write)| write.stores_data()))
+    evaluate(plan, &loaded).await.map(drop)
 }
 
 async fn load(plan: &Plan<'_>, key: &Key) -> Result<Loaded, Obstacle> {

@@ -33,8 +33,14 @@ pub(in crate::redis::transaction) struct Progress {
     pub refusal: Option<StoreError>,
     /// Whether the client needs the single replies even if another key fails.
     pub has_handed_over_data: bool,
-    /// Whether an earlier pledged phase has removed data, so that the block owes its pushes.
-    pub has_removed: bool,
+}
+
+/// The duties of a phase, see [`pledge`].
+#[derive(Clone, Copy)]
+struct PhaseTerms {
+    is_pledged: bool,
+    /// Whether its plans start even after one has found the reply full. They have their own room.
+    has_room: bool,
 }
 
 /// A share that has no answers yet, and the place for them.
@@ -64,13 +70,14 @@ impl Shares<'_> {
         let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
         let mut deadline = Deadline::new(self.session, start_by);
         let mut withheld: Option<StoreError> = None;
-        progress.has_removed = false;
+        let mut has_removed = false;
         let phases = order.phases(self.shares.iter().map(Share::key_items));
         let pledged = order.exposed_phases(self.shares.iter().map(Share::key_items), &phases);
         for phase in WritePhase::ALL {
             if pledged.as_ref().is_some_and(|pledged| pledged.start == phase)
                 && withheld.is_none()
-                && let Err(failure) = Box::pin(self.check_additions(&phases, phase, &mut deadline)).await
+                && let Err(failure) =
+                    Box::pin(self.check_additions(&phases, phase, progress, &mut deadline)).await
             {
                 if !failure.is_refusal() {
                     progress.parts.record::<()>(false, Err(failure.into()));
@@ -81,7 +88,7 @@ impl Shares<'_> {
             let mut due = VecDeque::new();
             let pending = self.shares.iter().zip(&mut all).zip(&phases);
             for ((share, place), _) in pending.filter(|(_, own)| **own == phase) {
-                let is_owed = progress.has_removed && share.key_items().only_adds();
+                let is_owed = has_removed && share.key_items().only_adds();
                 match &withheld {
                     Some(error) if !is_owed => *place = Some(Err(error.clone())),
                     _ => due.push_back((share, place)),
@@ -90,17 +97,19 @@ impl Shares<'_> {
             let is_pledged = pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase));
             self.session.client.set_pledged(is_pledged);
             self.session.has_patient_block.set(is_pledged);
-            let flow = self.commit_phase(due, is_pledged, progress, &mut deadline).await;
+            let terms =
+                PhaseTerms { is_pledged, has_room: is_pledged && phase != WritePhase::LeadingDeletes };
+            let flow = self.commit_phase(due, terms, progress, &mut deadline).await;
             self.session.has_patient_block.set(false);
             let must_stop = flow?.is_break();
             let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
             let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
-            progress.has_removed |= is_pledged && results.clone().any(removed_data);
-            if progress.parts.has_failed() || (must_stop && !progress.has_removed) {
+            has_removed |= is_pledged && results.clone().any(removed_data);
+            if progress.parts.has_failed() || (must_stop && !has_removed) {
                 break;
             }
             // No later write depends on a delete.
-            if withheld.is_some() || (progress.has_removed && phase == WritePhase::LeadingDeletes) {
+            if withheld.is_some() || (has_removed && phase == WritePhase::LeadingDeletes) {
                 continue;
             }
             withheld = results.find_map(refused_write).map(withheld_after);
@@ -120,7 +129,7 @@ impl Shares<'_> {
     async fn commit_phase(
         &self,
         mut waiting: VecDeque<Pending<'_>>,
-        is_pledged: bool,
+        PhaseTerms { is_pledged, has_room }: PhaseTerms,
         progress: &mut Progress,
         deadline: &mut Deadline<'_>,
     ) -> Result<ControlFlow<()>, Frame> {
@@ -131,8 +140,7 @@ impl Shares<'_> {
         let mut is_full = false;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         loop {
-            // The short replies of owed pushes have their reserved room.
-            let starting = if (is_full && !progress.has_removed) || progress.parts.has_failed() {
+            let starting = if (is_full && !has_room) || progress.parts.has_failed() {
                 Vec::new()
             } else {
                 take_next(&mut waiting, &mut postponed, free_weight)
@@ -164,7 +172,7 @@ impl Shares<'_> {
                     if progress.parts.has_written() {
                         deadline.extend();
                     }
-                    // The room for its errors is no longer needed.
+                    // Its reserved room is no longer needed.
                     progress.free_bytes += share.reserved_bytes();
                     let bytes = answers.iter().map(ItemAnswer::bytes).sum();
                     // A single write with a short reply is sent without its room, and so may exceed it.
@@ -216,7 +224,7 @@ impl Shares<'_> {
         };
         let key = share.key.as_ref();
         let verdict = match is_pledged {
-            true => Box::pin(pledge::fulfil(plan, key)).await?,
+            true => Box::pin(pledge::fulfil(plan, key, share.key_items().may_add())).await?,
             false => commit::on_key(&plan, key).await?,
         };
         match verdict {

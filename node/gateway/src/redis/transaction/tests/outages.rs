@@ -13,6 +13,7 @@ use crate::store::fake::{self, reply};
 use anser_model::KeyspaceId;
 use anser_model::types::operation::TransactionCommand;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::consensus::limits::KEYS_MAX;
 use anser_resp::Frame;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -282,6 +283,25 @@ fn block_that_cannot_lock_its_keys_fails_instead_of_running_per_key() {
             assert_eq!(producer.run("LLEN jobs").await, Frame::Integer(2));
         });
     }
+}
+
+#[test]
+fn stopping_node_begins_no_removal_that_pushes_must_follow() {
+    run(async |worker, _, outage| {
+        let deletes: String = (0..KEYS_MAX).map(|number| format!("DEL {number}\n")).collect();
+        worker.fake.batches.take();
+        worker.fake.is_holding.set(true);
+        send(worker, &format!("MULTI\nDEL jobs\nRPUSH moved a\n{deletes}EXEC\n")).await;
+        sleep(Duration::from_millis(100)).await;
+        outage.service.upgrade().unwrap().clients.stop();
+        worker.fake.release();
+        remaining_output(worker).await;
+        let has_reached = |key: &str| {
+            let is_on_key = |request: &ClientRequest| matches!(request, ClientRequest::Execute(execute) if execute.key.as_bytes() == key);
+            worker.fake.batches.borrow().iter().flatten().any(is_on_key)
+        };
+        assert!(has_reached("moved") && !has_reached("jobs"));
+    });
 }
 
 #[test]

@@ -30,6 +30,12 @@ pub(super) struct Replicas {
     pub(super) looks_locked: bool,
 }
 
+/// The coordinator's reply to a request that has run.
+pub(super) fn executed(replies: Vec<Reply>) -> Option<Body> {
+    let ring_version = RingVersion(1);
+    reply(Outcome::Executed(ExecuteReply { replies, replicas: 1, durable: 1, fallbacks: 0, ring_version }))
+}
+
 impl Replicas {
     pub(super) fn new(setup: Setup) -> Replicas {
         Replicas {
@@ -73,14 +79,7 @@ impl Replicas {
             },
             false => self.update(&execute.key, &execute.request),
         };
-        let ring_version = RingVersion(1);
-        reply(Outcome::Executed(ExecuteReply {
-            replies,
-            replicas: 1,
-            durable: 1,
-            fallbacks: 0,
-            ring_version,
-        }))
+        executed(replies)
     }
 
     /// The first partition has all registers.

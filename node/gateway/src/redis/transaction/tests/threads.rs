@@ -1,6 +1,6 @@
 //! Clients of different request threads share the node's queues and scripts.
 
-use super::replicas::Replicas;
+use super::replicas::{Replicas, executed};
 use super::{Client, RUN_TIME_MAX, Setup, eval, is_error, request};
 use crate::config::Config;
 use crate::redis::blocked::Blocked;
@@ -8,7 +8,7 @@ use crate::redis::connection::RedisConnection;
 use crate::redis::session::{Session, SharedService};
 use crate::store::fake;
 use anser_model::KeyspaceId;
-use anser_model::types::operation::TransactionCommand;
+use anser_model::types::operation::{Rejection, Reply, TransactionCommand};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
@@ -26,6 +26,8 @@ pub(super) fn run(test: impl AsyncFnOnce([Client<'_>; 4], &Blocked)) {
 pub(super) enum Fault {
     /// It has no effect.
     Refusal(Failure),
+    /// It has no effect, since its first command meets a limit.
+    Limit(Rejection),
     /// It is applied, and gets no reply.
     LostReply,
 }
@@ -42,6 +44,11 @@ pub(super) fn run_with_faults(
         match fault(execute) {
             None => replicas.answer(request),
             Some(Fault::Refusal(failure)) => fake::reply(Outcome::Failed(failure)),
+            Some(Fault::Limit(why)) => {
+                let mut replies = vec![Reply::Skipped; execute.request.commands.len()];
+                replies[0] = Reply::Rejected(why);
+                executed(replies)
+            }
             Some(Fault::LostReply) => replicas.answer(request).and(None),
         }
     };

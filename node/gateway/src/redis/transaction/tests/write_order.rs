@@ -1,8 +1,10 @@
 //! A block that is too large for a transaction never queues the ID of a job that it has not stored.
 
+mod pledges;
+
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
-use anser_model::types::operation::{Command, KeyCommand};
+use anser_model::types::operation::{Command, Rejection};
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -22,13 +24,13 @@ fn large_block(last: Request) -> Vec<Request> {
     QUEUEING.map(request).into_iter().chain(jobs).chain([last]).collect()
 }
 
-/// Whether a request only checks that its key accepts additions.
+/// Whether a request is the trial of an addition.
 fn is_check(execute: &ExecuteRequest) -> bool {
-    matches!(execute.request.commands[..], [Command::Key(KeyCommand::Require(None)), _])
+    matches!(execute.request.commands.last(), Some(Command::Restore { .. }))
 }
 
 fn is_write(execute: &ExecuteRequest) -> bool {
-    !execute.request.is_read() && !is_check(execute)
+    !execute.request.commands.iter().all(Command::is_read) && !is_check(execute)
 }
 
 /// A large block that deletes `source`, and then pushes its job.
@@ -334,12 +336,17 @@ fn large_block_of_scripts_that_only_delete_runs_on_full_disks() {
     });
 }
 
+/// Refuses the writes of the key `refused`, as if it had changed since the block's check.
+fn refuse_late(execute: &ExecuteRequest) -> Option<Fault> {
+    let is_refused = execute.key.as_bytes() == "refused" && is_write(execute);
+    is_refused.then_some(Fault::Limit(Rejection::CollectionTooLarge))
+}
+
 #[test]
 fn removal_that_finds_nothing_owes_no_push() {
-    run(async |[mut client, ..], _| {
-        client.run("SETRANGE large 9999999 x").await;
+    run_with_faults(refuse_late, async |[mut client, ..], _| {
         let fresh = ["DEL job", "HSET job state queued", "HDEL job result"];
-        let refused = ["GET large", "GET large", "GET large", "DEL large", "SET large y"];
+        let refused = ["DEL refused", "SET refused y"];
         let mut block = large_block(request("HSET c state queued"));
         block.splice(..0, fresh.into_iter().chain(refused).map(request));
         client.exec(block).await;
@@ -350,16 +357,15 @@ fn removal_that_finds_nothing_owes_no_push() {
 
 #[test]
 fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_refused() {
-    run(async |[mut client, ..], _| {
+    run_with_faults(refuse_late, async |[mut client, ..], _| {
         client.run("HSET source job payload").await;
-        client.run("SETRANGE large 9999999 x").await;
         client.run("RPUSH later job").await;
         let moving = ["HDEL source job", "HINCRBY source moved 1"];
-        let refused = ["GET large", "GET large", "GET large", "DEL large", "SET large y"];
+        let refused = ["DEL refused", "SET refused y"];
         let mut block = large_block(request("LPOP later"));
         block.splice(..0, moving.into_iter().chain(refused).map(request));
         let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
-        assert!(replies[0] == Frame::Integer(1) && replies[6].is_error(), "{:?}", [&replies[0], &replies[6]]);
+        assert!(replies[0] == Frame::Integer(1) && replies[3].is_error(), "{:?}", &replies[..4]);
         assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
         assert_eq!(client.run("LLEN later").await, Frame::Integer(1));
     });

@@ -1,0 +1,176 @@
+//! A large block that removes data before it adds the copy loses no job to a limit.
+
+use super::super::threads::{Fault, run, run_with_faults};
+use super::super::{Client, Request, Setup, eval, is_error, request};
+use super::{is_check, is_write, moving_block};
+use anser_model::types::operation::Rejection;
+use anser_proto::client::Failure;
+use anser_proto::consensus::limits::KEYS_MAX;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::objection::Objection;
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Makes `list` a large collection, and adds items of this size after its first.
+async fn fill_list(client: &mut Client<'_>, items: i64, item_bytes: usize) {
+    // These replicas never finish the flush that this push starts. A larger one would hold up kept replies.
+    client.run(&format!("RPUSH list {}", "x".repeat(1 << 20))).await;
+    for length in 2..=items + 1 {
+        let push = format!("RPUSH list {}", "x".repeat(item_bytes));
+        assert_eq!(client.run(&push).await, Frame::Integer(length));
+    }
+}
+
+/// Stores values that nearly fill the reply of a block, and returns the commands that take them.
+async fn large_removals(client: &mut Client<'_>) -> Vec<Request> {
+    let mut removals = Vec::new();
+    for number in 0..6 {
+        client.run(&format!("SETRANGE source{number} 9999999 x")).await;
+        removals.extend(["GET", "DEL"].map(|name| request(&format!("{name} source{number}"))));
+    }
+    removals
+}
+
+/// Deletes of so many keys that their block cannot be a transaction.
+fn padding() -> impl Iterator<Item = Request> {
+    (0..KEYS_MAX).map(|number| request(&format!("DEL {number}")))
+}
+
+#[test]
+fn leading_delete_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_value() {
+    let read_and_push = "redis.call('LRANGE', KEYS[1], 0, -1) redis.call('RPUSH', KEYS[1], 'a')";
+    let additions = [
+        (2, vec![request("LRANGE list 0 -1"), request("RPUSH list a")]),
+        (2, vec![eval(read_and_push, "1 list")]),
+        (2, vec![request("LINSERT list BEFORE missing a")]),
+        (1, ["LINDEX list 1", "LINDEX list 1", "LINDEX list 1", "RPUSH list a"].map(request).into()),
+    ];
+    for (case, (items, addition)) in additions.into_iter().enumerate() {
+        Setup::real(true).run(async |client| {
+            client.run("RPUSH source a").await;
+            fill_list(client, items, 9 << 20).await;
+            let block = [request("DEL source")].into_iter().chain(addition).chain(padding());
+            let reply = client.exec(block).await;
+            assert!(is_error(&reply, "EXECABORT"), "case {case}");
+            assert_eq!(client.run("LLEN source").await, Frame::Integer(1), "case {case}");
+            assert_eq!(client.run("LLEN list").await, Frame::Integer(items + 1), "case {case}");
+        });
+    }
+}
+
+#[test]
+fn leading_delete_does_not_run_if_pushes_to_a_large_collection_exceed_a_transaction() {
+    run(async |[mut client, ..], _| {
+        client.run("RPUSH source a").await;
+        fill_list(&mut client, 0, 0).await;
+        let push = format!("RPUSH list {}", "x".repeat(9 << 20));
+        let reply = client.exec(["DEL source", &push, &push].map(request)).await;
+        assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
+        assert_eq!(client.run("LLEN source").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn leading_delete_does_not_run_if_only_the_replica_refuses_an_addition() {
+    let fault = |execute: &ExecuteRequest| {
+        let is_refused = execute.key.as_bytes() == "list" && execute.request.adds_data();
+        is_refused.then(|| Fault::Refusal(Objection::TooManyPages { mib: 64 }.into()))
+    };
+    // The pushes of the second case exceed one request.
+    for pushes in [1, 300] {
+        run_with_faults(fault, async |[mut client, ..], _| {
+            client.run("RPUSH source a").await;
+            let pushes = (0..pushes).map(|_| request("RPUSH list a"));
+            let reply = client.exec([request("DEL source")].into_iter().chain(pushes).chain(padding())).await;
+            assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
+            assert_eq!(client.run("LLEN source").await, Frame::Integer(1));
+        });
+    }
+}
+
+#[test]
+fn refused_removal_delays_no_push() {
+    run(async |[mut client, ..], _| {
+        fill_list(&mut client, 2, 9 << 20).await;
+        client.run("SET old job").await;
+        let sent = Instant::now();
+        let block = ["DEL old", "LRANGE list 0 -1", "DEL list", "RPUSH moved a"].map(request);
+        client.exec(block.into_iter().chain(padding())).await;
+        assert_eq!(client.run("EXISTS list moved").await, Frame::Integer(2));
+        assert!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
+    });
+}
+
+#[test]
+fn check_outwaits_a_short_outage_and_adds_nothing() {
+    let mut began = None;
+    let is_down = move |execute: &ExecuteRequest| {
+        let is_down = execute.key.as_bytes() == "stream"
+            && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(3);
+        is_down.then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+    };
+    run_with_faults(is_down, async |[mut client, ..], _| {
+        client.exec(moving_block()).await;
+        assert_eq!(client.run("XLEN stream").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn push_after_a_leading_delete_outwaits_a_queue_that_others_have_filled() {
+    let mut began = None;
+    let is_full = move |execute: &ExecuteRequest| {
+        let is_push = execute.key.as_bytes() == "list" && is_write(execute);
+        (is_push && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(12))
+            .then_some(Fault::Limit(Rejection::PagedTooLarge))
+    };
+    run_with_faults(is_full, async |[mut client, ..], _| {
+        client.run("RPUSH source a").await;
+        client.exec(moving_block()).await;
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn scripts_that_only_delete_large_collections_run_on_full_disks() {
+    let fault = |execute: &ExecuteRequest| is_check(execute).then_some(Fault::Refusal(Failure::DiskFull));
+    run_with_faults(fault, async |[mut client, ..], _| {
+        // Virtual time would jump to the next timeout whenever a script runs on its thread.
+        tokio::time::resume();
+        client.run("SET first job").await;
+        fill_list(&mut client, 0, 0).await;
+        let scripts = ["1 first", "1 list"].map(|keys| eval("return redis.call('DEL', KEYS[1])", keys));
+        client.exec(scripts.into_iter().chain(padding())).await;
+        assert_eq!(client.run("EXISTS first list").await, Frame::Integer(0));
+    });
+}
+
+#[test]
+fn replies_of_removals_leave_room_for_those_of_the_additions() {
+    run(async |[mut client, ..], _| {
+        let removals = large_removals(&mut client).await;
+        fill_list(&mut client, 1, 9 << 20).await;
+        let addition = ["LINDEX list 1", "RPUSH list a"].map(request);
+        client.exec(removals.into_iter().chain(addition).chain(padding())).await;
+        assert_eq!(client.run("EXISTS source0").await, Frame::Integer(0));
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(3));
+    });
+}
+
+#[test]
+fn full_reply_stops_no_owed_push() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "list0" && is_write(execute))
+            .then_some(Fault::Limit(Rejection::ReplyTooLarge))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let removals = large_removals(&mut client).await;
+        // The last of them start after the refusal of the first has shown that the reply is full.
+        let pushes = (0..KEYS_MAX).map(|number| request(&format!("RPUSH list{number} a")));
+        let Frame::Array(replies) = client.exec(removals.into_iter().chain(pushes)).await else {
+            panic!("the block has no single replies")
+        };
+        assert!(replies[1] == Frame::Integer(1) && replies[12].is_error());
+        assert!(replies[13..].iter().all(|reply| *reply == Frame::Integer(1)));
+    });
+}
