@@ -15,6 +15,7 @@ pub(crate) mod voters;
 use super::access::{AccessChange, AccessError};
 use super::catalogue::{Blind, Conflicts, Durability, Keyspace, QuorumKind, Replicas};
 use super::join_policy::JoinPolicyChange;
+use super::options::KeyspaceOption;
 use super::placement::{Placement, PlacementError};
 use super::record::{BadRingRecord, CHANGES_MAX, ChangeId, KEYSPACES_MAX, Record};
 use crate::id::{Member, NodeId, RingVersion};
@@ -110,6 +111,13 @@ pub enum Change {
         name: KeyspaceName,
         /// How long replicas remember erased keys. 0 turns the feed off.
         retention_ms: u64,
+    },
+    /// Sets options of a keyspace. Its other options keep their values. Since protocol 7.
+    Options {
+        /// The keyspace to alter.
+        name: KeyspaceName,
+        /// The new values. Of several for one option, the last applies.
+        options: Vec<KeyspaceOption>,
     },
 }
 
@@ -258,6 +266,10 @@ impl Record {
                 next.change_feed(name, *retention_ms)?;
                 next.since = self.since;
             }
+            Change::Options { name, options } => {
+                next.change_options(name, options)?;
+                next.since = self.since;
+            }
             Change::JoinPolicy(change) => {
                 next.change_join_policy(change)?;
                 next.since = self.since;
@@ -267,6 +279,7 @@ impl Record {
         next.reconcile_linearizable();
         next.reconcile_grouped();
         next.reconcile_feeds();
+        next.reconcile_options();
         next.reconcile_replacement_times();
         let is_by_voters = change.electorate() == Electorate::Voters;
         if next.has_settings_of(self) && is_by_voters {
@@ -297,6 +310,7 @@ impl Record {
             && self.maintenance == other.maintenance
             && self.join_policies == other.join_policies
             && self.feeds == other.feeds
+            && self.options == other.options
     }
 
     /// Adds and removes placement tables, so that there is one for each of `profiles`.
@@ -446,6 +460,7 @@ impl Change {
             | Change::JoinPolicy(_)
             | Change::Maintenance { .. }
             | Change::Feed { .. }
+            | Change::Options { .. }
             | Change::Replication(_)
             | Change::Rejoin { .. } => Electorate::Voters,
         }

@@ -10,6 +10,7 @@ use super::access::{Permission, Rights};
 use super::catalogue::{Conflicts, Keyspace, Replicas};
 use super::events::{ClusterEvent, EventKind, Requester, discard_oldest, is_printable};
 use super::names::joined;
+use super::options::KeyspaceOptions;
 use super::record::Record;
 use super::roster::{MemberState, RosterEntry};
 use crate::id::NodeId;
@@ -104,6 +105,10 @@ impl Difference<'_> {
             if retention_ms != before.feed_retention_ms(keyspace.id) {
                 let feed = retention_ms.map_or_else(|| "off".to_string(), duration);
                 self.note(EventKind::Keyspace, format!("altered keyspace {name} feed={feed}"));
+            }
+            let options = changed_options(&before.options_of(keyspace.id), &after.options_of(keyspace.id));
+            if !options.is_empty() {
+                self.note(EventKind::Keyspace, format!("altered keyspace {name}{options}"));
             }
             match old.remove(&keyspace.id) {
                 Some(known) if known == keyspace => {}
@@ -251,6 +256,15 @@ impl Difference<'_> {
 fn changed_properties(old: &Keyspace, new: &Keyspace) -> String {
     let pairs = properties(old).into_iter().zip(properties(new));
     pairs.filter(|(old, new)| old != new).map(|(_, new)| new).collect()
+}
+
+/// The options in which `new` differs from `old`, each after a space.
+fn changed_options(old: &KeyspaceOptions, new: &KeyspaceOptions) -> String {
+    let mut text = String::new();
+    for (_, option) in old.with_defaults().zip(new.with_defaults()).filter(|(old, new)| old != new) {
+        text.extend([" ", option.name(), "=", option.value().as_str()]);
+    }
+    text
 }
 
 fn properties(keyspace: &Keyspace) -> [String; 9] {

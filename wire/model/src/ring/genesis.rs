@@ -61,6 +61,7 @@ impl Record {
             events: Vec::new(),
             maintenance: None,
             feeds: BTreeMap::new(),
+            options: BTreeMap::new(),
             roster,
         };
         record.check()?;

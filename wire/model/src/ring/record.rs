@@ -17,6 +17,7 @@ use super::access::AccessList;
 use super::events::ClusterEvent;
 use super::join_policy::JoinPolicy;
 use super::maintenance::MaintenanceWindow;
+use super::options::KeyspaceOptions;
 use super::standings::Confirmations;
 use crate::group::leading_group;
 use crate::id::{ClusterId, KeyspaceId, Member, NodeId, PartitionId, RingVersion};
@@ -99,6 +100,10 @@ pub struct Record {
     /// fields of format 9.
     #[serde(skip)]
     pub feeds: BTreeMap<KeyspaceId, u64>,
+    /// The options of the keyspaces that have any besides the defaults. Format 11 appends them to the fields
+    /// of format 10.
+    #[serde(skip)]
+    pub options: BTreeMap<KeyspaceId, KeyspaceOptions>,
 }
 
 /// Why a ring record could not be decoded or created.
@@ -137,6 +142,7 @@ impl Record {
             events: Vec::new(),
             maintenance: None,
             feeds: BTreeMap::new(),
+            options: BTreeMap::new(),
             access: AccessList::default(),
             linearizable: BTreeSet::new(),
             grouped: BTreeSet::new(),

@@ -209,6 +209,7 @@ fn admin_name(request: &AdminRequest) -> &'static str {
             Change::DropKeyspace { .. } => "admin drop keyspace",
             Change::Maintenance { .. } => "admin maintenance",
             Change::Feed { .. } => "admin feed",
+            Change::Options { .. } => "admin options",
             Change::Replication(_) => "admin alter replication",
             Change::Members(_) => "admin change members",
             Change::Rejoin { .. } => "admin take seat",

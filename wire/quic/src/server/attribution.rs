@@ -94,7 +94,10 @@ fn describe_change(change: &Change) -> String {
         Change::CreateKeyspace { name, .. }
         | Change::CreateLinearizable { name, .. }
         | Change::CreateGrouped { name, .. } => format!("create keyspace {name}"),
-        Change::AlterKeyspace { name, .. } | Change::Feed { name, .. } => format!("alter keyspace {name}"),
+        Change::Options { options, .. } if options.is_empty() => "check the support for options".to_owned(),
+        Change::AlterKeyspace { name, .. } | Change::Feed { name, .. } | Change::Options { name, .. } => {
+            format!("alter keyspace {name}")
+        }
         Change::Replication(change) => format!("alter the replication of keyspace {}", change.name),
         Change::DropKeyspace { name } => format!("drop keyspace {name}"),
         Change::Access(change) => format!("change the access of {}", change.name),

@@ -39,6 +39,7 @@ const FORMAT_WITH_CONFIRMATIONS: u8 = 8;
 /// Its section has the events and the maintenance window.
 const FORMAT_WITH_EVENTS: u8 = 9;
 const FORMAT_WITH_FEEDS: u8 = 10;
+const FORMAT_WITH_OPTIONS: u8 = 11;
 
 /// A reserved field of format 1. No other variant was ever written.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -104,6 +105,7 @@ impl Record {
             .section(FORMAT_WITH_EVENTS, &self.events)
             .section(FORMAT_WITH_EVENTS, &self.maintenance)
             .section(FORMAT_WITH_FEEDS, &self.feeds)
+            .section(FORMAT_WITH_OPTIONS, &self.options)
             .finish()
     }
 
@@ -121,7 +123,7 @@ impl Record {
                 first if first.placement.epoch == 1 => Record::from(first),
                 _ => return Err(BadRingRecord::Malformed),
             },
-            FORMAT_PLAIN..=FORMAT_WITH_FEEDS => reader.read_record()?,
+            FORMAT_PLAIN..=FORMAT_WITH_OPTIONS => reader.read_record()?,
             _ => return Err(BadRingRecord::UnknownFormat(format)),
         };
         // A record with needless sections would have another hash once it is encoded again.
@@ -147,6 +149,7 @@ impl Record {
             (FORMAT_WITH_CONFIRMATIONS, self.confirmations.is_empty()),
             (FORMAT_WITH_EVENTS, self.events.is_empty() && self.maintenance.is_none()),
             (FORMAT_WITH_FEEDS, self.feeds.is_empty()),
+            (FORMAT_WITH_OPTIONS, self.options.is_empty()),
         ];
         sections.into_iter().rfind(|(_, is_empty)| !is_empty).map_or(FORMAT_PLAIN, |(format, _)| format)
     }
@@ -197,6 +200,7 @@ impl SectionReader<'_> {
         record.events = self.section(FORMAT_WITH_EVENTS)?;
         record.maintenance = self.section(FORMAT_WITH_EVENTS)?;
         record.feeds = self.section(FORMAT_WITH_FEEDS)?;
+        record.options = self.section(FORMAT_WITH_OPTIONS)?;
         Ok(record)
     }
 
@@ -265,6 +269,7 @@ impl From<RecordOfFormat1> for Record {
             events: Vec::new(),
             maintenance: None,
             feeds: BTreeMap::new(),
+            options: BTreeMap::new(),
         }
     }
 }

@@ -91,7 +91,7 @@ fn no_byte_of_a_genesis_record_is_ignored() {
 fn corrupt_bytes_are_rejected() {
     let bytes = genesis().encode();
     assert_eq!(Record::decode(&[]), Err(BadRingRecord::Malformed));
-    assert_eq!(Record::decode(&[11, 1, 1]), Err(BadRingRecord::UnknownFormat(11)));
+    assert_eq!(Record::decode(&[12, 1, 1]), Err(BadRingRecord::UnknownFormat(12)));
     assert_eq!(Record::decode(&[bytes.as_ref(), &[0]].concat()), Err(BadRingRecord::Malformed));
     for end in 1..bytes.len() {
         assert!(Record::decode(&bytes[..end]).is_err(), "truncated at {end}");

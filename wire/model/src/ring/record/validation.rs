@@ -26,6 +26,7 @@ impl Record {
             .and_then(|()| self.check_linearizable())
             .and_then(|()| self.check_grouped())
             .and_then(|()| self.check_feeds())
+            .and_then(|()| self.check_options())
             .and_then(|()| self.check_replacement_times())
             .and_then(|()| self.confirmations.check(self.ring_version))
             .and_then(|()| self.access.check(&self.roster))

@@ -1,0 +1,217 @@
+//! Keyspace options: a tagged list of the properties that the released encoding of a
+//! [`Keyspace`](super::Keyspace) has no field for.
+//!
+//! The ring record, its change, the client protocol and backups all carry this list. A new option thus needs
+//! only its variant of [`KeyspaceOption`], the entries for it in this file, and a command-line flag. An
+//! unknown tag cannot be decoded, so it is refused and never dropped. An option of a later release therefore
+//! also needs a capability, and must be left out of the replies to older clients.
+//!
+//! An option changes no quorum, so it raises no epoch and outdates no plan.
+//!
+//! Invariant: equal settings have equal bytes. A list is sorted, has at most one entry per tag, and omits
+//! defaults; a record omits empty lists.
+
+#[cfg(test)]
+mod tests;
+
+use super::change::ChangeError;
+use super::record::Record;
+use crate::id::KeyspaceId;
+use crate::key::KeyspaceName;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem::discriminant;
+use serde::{Deserialize, Serialize};
+
+/// Every option at its default, in the order of the tags.
+const DEFAULTS: &[KeyspaceOption] = &[KeyspaceOption::SetOrder(SetOrder::Executor)];
+
+/// How a plain `SET` in an available keyspace is ordered among the other writes of its key.
+///
+/// It does not decide whether `SET` is allowed. In either order, that needs
+/// [`Blind::Supersede`](super::Blind::Supersede).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SetOrder {
+    /// The key's executor orders it, like every other command.
+    #[default]
+    Executor,
+    /// Its timestamp orders it, like a put without a context. It takes one round trip, but can lose to an
+    /// earlier write through a node with a fast clock.
+    Timestamp,
+}
+
+/// One option of a keyspace, with its value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum KeyspaceOption {
+    /// How a plain `SET` is ordered. A linearizable keyspace accepts only the default.
+    SetOrder(SetOrder),
+}
+
+/// The options of a keyspace that differ from their defaults.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Vec<KeyspaceOption>")]
+pub struct KeyspaceOptions(Vec<KeyspaceOption>);
+
+impl SetOrder {
+    /// The name on the command line and in JSON.
+    pub const fn name(self) -> &'static str {
+        match self {
+            SetOrder::Executor => "executor",
+            SetOrder::Timestamp => "timestamp",
+        }
+    }
+}
+
+impl KeyspaceOption {
+    /// The option's name in JSON and in the cluster's events.
+    pub fn name(self) -> &'static str {
+        match self {
+            KeyspaceOption::SetOrder(_) => "set_order",
+        }
+    }
+
+    /// The value, as it is written on the command line.
+    pub fn value(self) -> String {
+        match self {
+            KeyspaceOption::SetOrder(order) => order.name().into(),
+        }
+    }
+
+    /// Whether this is the value of a keyspace for which the option was never set.
+    pub fn is_default(self) -> bool {
+        DEFAULTS.contains(&self)
+    }
+
+    /// Why a keyspace of this mode cannot have the option, and what to do instead.
+    ///
+    /// No rule depends on a property that can be altered. `blind`, for example, can make `SET` fail in either
+    /// order. A rule against that would refuse the alterations of clients that cannot see options.
+    fn refusal(self, is_linearizable: bool) -> Option<&'static str> {
+        match self {
+            KeyspaceOption::SetOrder(SetOrder::Timestamp) if is_linearizable => Some(
+                "it is linearizable, so consensus orders its writes; omit the option, or use an available \
+                 keyspace",
+            ),
+            KeyspaceOption::SetOrder(_) => None,
+        }
+    }
+
+    fn has_tag_of(self, other: KeyspaceOption) -> bool {
+        discriminant(&self) == discriminant(&other)
+    }
+}
+
+impl KeyspaceOptions {
+    /// The options that differ from their defaults, in the order of their tags.
+    pub fn as_slice(&self) -> &[KeyspaceOption] {
+        &self.0
+    }
+
+    /// Whether every option has its default.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Every option that this build knows, including those at their defaults.
+    pub fn with_defaults(&self) -> impl Iterator<Item = KeyspaceOption> {
+        DEFAULTS
+            .iter()
+            .map(move |default| *self.0.iter().find(|set| set.has_tag_of(*default)).unwrap_or(default))
+    }
+}
+
+/// Each option replaces the earlier value of its tag.
+impl Extend<KeyspaceOption> for KeyspaceOptions {
+    fn extend<T: IntoIterator<Item = KeyspaceOption>>(&mut self, options: T) {
+        for option in options {
+            self.0.retain(|known| !known.has_tag_of(option));
+            if !option.is_default() {
+                self.0.push(option);
+            }
+        }
+        self.0.sort_unstable();
+    }
+}
+
+impl FromIterator<KeyspaceOption> for KeyspaceOptions {
+    fn from_iter<T: IntoIterator<Item = KeyspaceOption>>(options: T) -> KeyspaceOptions {
+        let mut list = KeyspaceOptions::default();
+        list.extend(options);
+        list
+    }
+}
+
+/// Accepts only the canonical form, since another would change its bytes when it is encoded again.
+impl TryFrom<Vec<KeyspaceOption>> for KeyspaceOptions {
+    type Error = &'static str;
+
+    fn try_from(options: Vec<KeyspaceOption>) -> Result<KeyspaceOptions, &'static str> {
+        let list: KeyspaceOptions = options.iter().copied().collect();
+        if list.0 == options { Ok(list) } else { Err("the options are unsorted, repeated or defaults") }
+    }
+}
+
+impl Record {
+    /// How a plain `SET` is ordered in a keyspace. The default for an unknown keyspace.
+    pub fn set_order(&self, keyspace: KeyspaceId) -> SetOrder {
+        let timestamp = KeyspaceOption::SetOrder(SetOrder::Timestamp);
+        match self.options.get(&keyspace) {
+            Some(options) if options.0.contains(&timestamp) => SetOrder::Timestamp,
+            _ => SetOrder::Executor,
+        }
+    }
+
+    /// The options of a keyspace. An unknown keyspace has none.
+    pub fn options_of(&self, keyspace: KeyspaceId) -> KeyspaceOptions {
+        self.options.get(&keyspace).cloned().unwrap_or_default()
+    }
+
+    /// Checks that a keyspace of this mode, which need not exist yet, may have these options.
+    pub fn check_keyspace_options(
+        name: &KeyspaceName,
+        is_linearizable: bool,
+        options: &[KeyspaceOption],
+    ) -> Result<(), ChangeError> {
+        for option in options {
+            if let Some(reason) = option.refusal(is_linearizable) {
+                let setting = format!("{} = {}", option.name(), option.value());
+                return Err(ChangeError::Other(format!("keyspace {name} cannot have `{setting}`: {reason}")));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn change_options(
+        &mut self,
+        name: &KeyspaceName,
+        options: &[KeyspaceOption],
+    ) -> Result<(), ChangeError> {
+        let id = self.keyspace(name).ok_or_else(|| ChangeError::UnknownKeyspace(name.clone()))?.id;
+        Record::check_keyspace_options(name, self.is_linearizable(id), options)?;
+        self.options.entry(id).or_default().extend(options.iter().copied());
+        Ok(())
+    }
+
+    /// Discards empty lists, and those of dropped keyspaces.
+    pub(super) fn reconcile_options(&mut self) {
+        let keyspaces = &self.keyspaces;
+        let exists = |id: KeyspaceId| keyspaces.iter().any(|keyspace| keyspace.id == id);
+        self.options.retain(|id, options| !options.is_empty() && exists(*id));
+    }
+
+    /// Checks that every list has entries, and a keyspace that may have them.
+    pub(super) fn check_options(&self) -> Result<(), &'static str> {
+        for (id, options) in &self.options {
+            if options.is_empty() || self.keyspace_by_id(*id).is_none() {
+                return Err("has a list of options that is empty or has no keyspace");
+            }
+            if options.0.iter().any(|option| option.refusal(self.is_linearizable(*id)).is_some()) {
+                return Err("has an option that its keyspace cannot have");
+            }
+        }
+        Ok(())
+    }
+}
