@@ -292,6 +292,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         | ClientRequest::DescribeRemovals
         | ClientRequest::DescribeMaintenance
         | ClientRequest::DescribeFeeds
+        | ClientRequest::DescribeOptions
         | ClientRequest::DescribeRecord => true,
     }
 }

@@ -23,7 +23,9 @@ use crate::risk::{ComingRemoval, ExpiringClient, RisksReply};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
-use anser_model::ring::{DcName, JoinPolicy, Keyspace, MaintenanceWindow, NodeName, ZoneName};
+use anser_model::ring::{
+    DcName, JoinPolicy, Keyspace, KeyspaceOptions, MaintenanceWindow, NodeName, ZoneName,
+};
 pub use anser_model::state::body_bytes;
 use anser_model::{Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RequestId, RingVersion, VersionBody};
 use bytes::Bytes;
@@ -102,6 +104,9 @@ pub enum ClientRequest {
     Feed(Box<FeedRequest>),
     /// Asks which keyspaces have a change feed. Sent to membership.
     DescribeFeeds,
+    /// Asks for the options of all keyspaces. Sent to membership. Needs
+    /// [`crate::Capability::KeyspaceOptions`].
+    DescribeOptions,
 }
 
 /// A request to write or delete a key.
@@ -223,6 +228,8 @@ pub enum Outcome {
     Feed(Box<FeedReply>),
     /// The reply to [`ClientRequest::DescribeFeeds`], with each retention in milliseconds.
     FeedRetentions(Vec<(KeyspaceId, u64)>),
+    /// The reply to [`ClientRequest::DescribeOptions`]: the keyspaces that have any besides the defaults.
+    Options(Vec<(KeyspaceId, KeyspaceOptions)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -381,6 +388,7 @@ impl ClientRequest {
             | ClientRequest::DescribeRemovals
             | ClientRequest::DescribeMaintenance
             | ClientRequest::DescribeFeeds
+            | ClientRequest::DescribeOptions
             | ClientRequest::CatchUp(_)
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
@@ -427,6 +435,7 @@ impl Outcome {
             Outcome::Changes(changes) => changes.payload_bytes(),
             Outcome::Groups(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::FeedRetentions(feeds) => size_of_val(feeds.as_slice()),
+            Outcome::Options(options) => size_of_val(options.as_slice()),
             Outcome::Executed(executed) => executed.payload_bytes(),
             Outcome::Modes(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Get(get) => {

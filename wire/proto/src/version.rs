@@ -3,6 +3,7 @@
 //! Each connection uses the newest version that both ends support. A version adds enum variants, at the end,
 //! and new encodings of states. Neither is ever sent to a peer with an older version.
 
+use anser_model::ring::Change;
 use core::fmt;
 use serde::{Deserialize, Serialize};
 
@@ -69,16 +70,26 @@ pub enum Capability {
     /// [`RegisterReply::VotedWithoutRoom`](crate::consensus::register::RegisterReply::VotedWithoutRoom) and
     /// [`RegisterAction::AcceptFromReserve`](crate::consensus::register::RegisterAction::AcceptFromReserve).
     SpaceReports,
+    /// [`Change::Options`], ring records of format 11, and
+    /// [`ClientRequest::DescribeOptions`](crate::client::ClientRequest::DescribeOptions).
+    KeyspaceOptions,
 }
 
 impl Capability {
+    /// The capability that a ring change needs on every member, unless all supported nodes have it.
+    pub fn needed_for(change: &Change) -> Option<Capability> {
+        matches!(change, Change::Options { .. }).then_some(Capability::KeyspaceOptions)
+    }
+
     /// The first protocol version with this capability.
     pub const fn since(self) -> Version {
         match self {
             Capability::RevisionMismatch | Capability::Pages => Version::FOUR,
             Capability::Objections => Version::FIVE,
             Capability::DamageRecovery | Capability::Streams => Version::SIX,
-            Capability::KeptReplies | Capability::SpaceReports => Version::SEVEN,
+            Capability::KeptReplies | Capability::SpaceReports | Capability::KeyspaceOptions => {
+                Version::SEVEN
+            }
         }
     }
 }

@@ -17,14 +17,14 @@ use anser_model::ring::{MemberState, Record, Replicas, RosterEntry};
 use anser_model::{Hlc, Member, NodeId, PartitionId};
 use anser_proto::admin::{
     AccessDescription, AdminReply, AdminRequest, AttributedChange, AttributedInit, Departure,
-    NodeDescription, ReplicasDescription,
+    NodeDescription, NotChanged, ReplicasDescription,
 };
 use anser_proto::client::{
     ClientReply, ClientRequest, ClusterReply, DifferencesReply, Failure, MemberView, Outcome, RingReply,
 };
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::quorum::sync::MerkleTreeName;
-use anser_proto::{Body, Refusal, Version};
+use anser_proto::{Body, Capability, Refusal, Version};
 
 impl Components {
     pub(super) fn on_admin_request(&mut self, cx: &mut Context, from: ReplyTo, request: AdminRequest) {
@@ -87,11 +87,19 @@ impl Components {
         cx.respond_admin(from, reply);
     }
 
-    /// Passes a change to the proposer.
+    /// Passes a change to the proposer, unless some member could not decode the resulting record.
     fn request_change(&mut self, cx: &mut Context, from: ReplyTo, request: AttributedChange) {
         // A new keyspace would begin without the newest guarantees. Every client repeats the change.
         if self.versions.is_negotiating(cx) {
             return cx.refuse(from, Refusal::NotServing);
+        }
+        // A node without a record knows no members, and the proposer refuses for it.
+        if let Some(needed) = Capability::needed_for(&request.change)
+            && !self.versions.cluster().supports(needed)
+            && cx.record().is_some()
+        {
+            let old = self.versions.outdated_members(cx, needed.since());
+            return cx.respond_admin(from, AdminReply::NotChanged(NotChanged::OldMembers(old)));
         }
         self.proposer().request_change(cx, from, request);
     }
@@ -143,6 +151,9 @@ impl Components {
             }
             (ClientRequest::DescribeFeeds, Some(record)) => {
                 Outcome::FeedRetentions(record.feeds.clone().into_iter().collect())
+            }
+            (ClientRequest::DescribeOptions, Some(record)) => {
+                Outcome::Options(record.options.clone().into_iter().collect())
             }
             (ClientRequest::DescribeJoinPolicies, Some(record)) => {
                 Outcome::JoinPolicies(record.join_policies.clone().into_iter().collect())

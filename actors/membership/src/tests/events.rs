@@ -1,9 +1,11 @@
-//! Events and maintenance windows in whole clusters.
+//! Events, maintenance windows and keyspace options in whole clusters.
 
 use super::harness::{Cluster, WALL_MS};
-use anser_model::KeyspaceName;
-use anser_model::ring::{Change, ChangeId, Properties, Record};
+use anser_model::ring::{Change, ChangeId, KeyspaceOption, Properties, Record, SetOrder};
+use anser_model::{KeyspaceId, KeyspaceName};
 use anser_proto::access::Sender;
+use anser_proto::admin::{AdminReply, NotChanged};
+use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::{Body, Refusal, Tick};
 
 /// The operator `ann` requests a change, and half a second passes.
@@ -34,6 +36,38 @@ fn feed_is_recorded() {
     let mut cluster = Cluster::initialized(3, 1);
     request(&mut cluster, 7, Change::Feed { name: KeyspaceName::default(), retention_ms: 5000 });
     assert_eq!(newest(&cluster).feeds.len(), 1);
+}
+
+#[test]
+fn options_wait_for_the_upgrade_and_are_described_apart_from_the_record() {
+    let mut cluster = Cluster::new(3, 1).at_oldest_version();
+    (0..3).for_each(|n| cluster.initialize(n, 3));
+    cluster.run_ms(4000);
+    let option = KeyspaceOption::SetOrder(SetOrder::Timestamp);
+    let set = |options| Change::Options { name: KeyspaceName::default(), options };
+    // The command line asks with an empty change whether it may create a keyspace with options.
+    for (id, options) in [(7, vec![option]), (8, Vec::new())] {
+        request(&mut cluster, id, set(options));
+        let answer = cluster.answer(id);
+        assert!(
+            matches!(answer, Some(AdminReply::NotChanged(NotChanged::OldMembers(old))) if old.len() == 2)
+        );
+    }
+
+    cluster.meet();
+    cluster.run_ms(200);
+    request(&mut cluster, 9, set(Vec::new()));
+    assert!(matches!(cluster.answer(9), Some(AdminReply::Changed { .. })));
+    request(&mut cluster, 10, set(vec![option]));
+    let event = newest(&cluster).events.last().unwrap();
+    assert_eq!(event.description, "altered keyspace default set_order=timestamp");
+    assert_eq!(event.origin(), "operator ann");
+
+    cluster.restart(1);
+    cluster.run_ms(1000);
+    cluster.ask(cluster.ids[1], Body::Client(ClientRequest::DescribeOptions));
+    let Body::ClientReply(reply) = &cluster.replies.last().unwrap().body else { panic!("no reply") };
+    assert_eq!(reply.outcome, Outcome::Options(vec![(KeyspaceId(1), [option].into_iter().collect())]));
 }
 
 #[test]

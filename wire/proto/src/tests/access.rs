@@ -193,6 +193,7 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         | ClientRequest::DescribeRemovals
         | ClientRequest::DescribeMaintenance
         | ClientRequest::DescribeFeeds
+        | ClientRequest::DescribeOptions
         | ClientRequest::DescribeRecord => (Role::Membership, SESSIONS),
     }
 }
