@@ -10,8 +10,8 @@ use crate::ring::Ring;
 use crate::transport::modes::with_settings;
 use anser_model::KeyspaceName;
 pub use anser_model::ring::{
-    Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, Properties, QuorumKind,
-    Replicas,
+    Blind, ChangeError, Compression, Conflicts, DcName, Durability, Keyspace, KeyspaceOption, Properties,
+    QuorumKind, Replicas, SetOrder,
 };
 use anser_model::ring::{Change, Record, ReplicationChange};
 use anser_proto::Role;
@@ -32,6 +32,13 @@ impl Ring {
     /// The retention of a keyspace's [change feed](Client::set_feed). `None` if it has no feed.
     pub fn feed_retention(&self, name: &KeyspaceName) -> Option<Duration> {
         self.record.feed_retention_ms(self.record.keyspace(name)?.id).map(Duration::from_millis)
+    }
+
+    /// A keyspace's [options](Client::set_keyspace_options) that differ from their defaults. An unknown
+    /// keyspace has none.
+    pub fn keyspace_options(&self, name: &KeyspaceName) -> Vec<KeyspaceOption> {
+        let Some(keyspace) = self.record.keyspace(name) else { return Vec::new() };
+        self.record.options_of(keyspace.id).as_slice().to_vec()
     }
 
     /// Whether a keyspace exists and is [grouped](Client::create_grouped_keyspace).
@@ -160,6 +167,35 @@ impl Client {
         let to_ms = |retention: Duration| u64::try_from(retention.as_millis()).unwrap_or(u64::MAX).max(1);
         let retention_ms = retention.map_or(0, to_ms);
         changes::change(&self.shared, Change::Feed { name: name.clone(), retention_ms }).await
+    }
+
+    /// Sets options of a keyspace. Its other options keep their values. Needs an operator's certificate.
+    /// [`Ring::keyspace_options`] reads them.
+    ///
+    /// With an empty list it changes nothing, but still fails if the cluster cannot have options yet.
+    ///
+    /// ```no_run
+    /// use anser_client::keyspaces::{KeyspaceOption, SetOrder};
+    ///
+    /// # async fn example(client: anser_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let name = anser_client::KeyspaceName::new("sessions")?;
+    /// let option = KeyspaceOption::SetOrder(SetOrder::Timestamp);
+    /// client.set_keyspace_options(&name, &[option]).await?;
+    /// assert!(client.newest_ring().await?.keyspace_options(&name).contains(&option));
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`RingError::Refused`] if the keyspace does not exist, or cannot have one of the options.
+    /// [`RingError::OldMembers`] until every member runs 0.7.0. See [`RingError`] for the errors of every
+    /// ring change.
+    pub async fn set_keyspace_options(
+        &self,
+        name: &KeyspaceName,
+        options: &[KeyspaceOption],
+    ) -> Result<(), RingError> {
+        changes::change(&self.shared, Change::Options { name: name.clone(), options: options.to_vec() }).await
     }
 
     /// Changes a keyspace's replication factor, together with any other `properties`. Needs an operator's

@@ -12,7 +12,7 @@ use anser_model::RingVersion;
 use anser_model::ring::{Change, ChangeId};
 use anser_proto::admin::{AdminReply, AdminRequest, NotChanged};
 use anser_proto::drivers::retry::Attempt;
-use anser_proto::{Body, Refusal, Role};
+use anser_proto::{Body, Capability, Refusal, Role};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -43,11 +43,19 @@ pub(crate) async fn commit(shared: &ClientCore, change: Change) -> Result<RingVe
             if left.is_zero() {
                 break;
             }
-            if peer.version(&shared.endpoint).await.is_none() {
+            let Some(version) = peer.version(&shared.endpoint).await else {
                 if peer.has_refused_certificate() {
                     last = RingError::NotAllowed;
                 }
                 continue;
+            };
+            // An older node could not decode the request.
+            if Capability::needed_for(&change).is_some_and(|needed| !version.supports(needed)) {
+                return Err(if is_pending {
+                    RingError::Unknown
+                } else {
+                    RingError::OldMembers(vec![peer.node])
+                });
             }
             let request = AdminRequest::ChangeRing { id, change: change.clone() };
             let answer = peer.call(&shared.endpoint, Role::Membership, Body::Admin(request), left).await;

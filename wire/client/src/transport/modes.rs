@@ -1,12 +1,12 @@
-//! Asks a node which keyspaces of a ring record are linearizable, are grouped, or have a change feed.
+//! Asks a node which keyspaces of a ring record are linearizable, are grouped, or have a feed or options.
 
 use crate::transport::peer::Peer;
 use crate::transport::shared::ClientCore;
 use anser_model::RingVersion;
 use anser_model::ring::{Keyspace, QuorumKind, Record};
-use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::drivers::retry::Attempt;
+use anser_proto::{Capability, Role};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,18 +50,25 @@ pub(crate) async fn with_modes(
     Some(record)
 }
 
-/// Like [`with_modes`], but also adds the feeds, which routing does not need.
+/// Like [`with_modes`], but also adds the feeds and the options, which routing does not need.
 pub(crate) async fn with_settings(
     shared: &ClientCore,
     peer: &Arc<Peer>,
     mut record: Record,
     timeout: Duration,
 ) -> Option<Record> {
-    // The genesis has no feeds.
+    // The genesis has neither.
     if record.ring_version > RingVersion(1) {
         let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeFeeds, timeout).await;
         let Attempt::Done(Outcome::FeedRetentions(feeds)) = reply else { return None };
         record.feeds = feeds.into_iter().filter(|(id, _)| record.keyspace_by_id(*id).is_some()).collect();
+        // An older node could not decode the request, and its cluster has no options.
+        if peer.version(&shared.endpoint).await?.supports(Capability::KeyspaceOptions) {
+            let reply = shared.send(peer, Role::Membership, ClientRequest::DescribeOptions, timeout).await;
+            let Attempt::Done(Outcome::Options(options)) = reply else { return None };
+            record.options =
+                options.into_iter().filter(|(id, _)| record.keyspace_by_id(*id).is_some()).collect();
+        }
     }
     with_modes(shared, peer, record, timeout).await
 }
