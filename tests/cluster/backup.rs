@@ -113,15 +113,21 @@ fn keys_are_copied_exactly_in_parts_through_pipes_and_under_other_names() {
 #[test]
 fn unused_default_keyspace_takes_the_properties_in_the_backup() {
     let cluster = TestCluster::start_as(ONE_NODE);
-    cluster.cli("keyspace alter default --ttl 7d --blind sibling").exits(0);
+    cluster.cli("keyspace alter default --ttl 7d --blind sibling --set-order timestamp").exits(0);
     let backup = cluster.cli("backup -").exits(0).out;
     let restore = || cluster.anser_with_input(&["restore", "-"], &backup).exits(0).err;
-    cluster.cli("keyspace alter default --ttl 1d").exits(0);
-    assert!(restore().contains("ttl is 1d instead of 7d"), "an altered keyspace keeps its properties");
+    cluster.cli("keyspace alter default --ttl 1d --set-order executor").exits(0);
+    let notes = restore();
+    assert!(notes.contains("ttl is 1d instead of 7d"), "an altered keyspace keeps its properties");
+    assert!(notes.contains("set_order is executor instead of timestamp"), "{notes}");
     cluster.cli("keyspace alter default --ttl off --blind supersede").exits(0);
     assert_eq!(restore(), "");
     let shown = cluster.cli("keyspace show default --json").json();
     assert_eq!((&shown["blind"], &shown["ttl"]), (&json!("sibling"), &json!("7d")));
+    assert_eq!(shown["set_order"], "timestamp");
+
+    cluster.anser_with_input(&["restore", "-", "--keyspace", "default", "--into", "copy"], &backup).exits(0);
+    assert_eq!(cluster.cli("keyspace show copy --json").exits(0).json()["set_order"], "timestamp");
 }
 
 #[test]

@@ -60,7 +60,8 @@ fn keyspace_changes_tolerate_a_dead_node_but_need_a_majority() {
 #[test]
 fn a_dropped_keyspace_is_gone_on_all_nodes_also_after_a_restart() {
     let mut cluster = TestCluster::start();
-    keyspace(&cluster, &["create", "logs"]).exits(0);
+    keyspace(&cluster, &["create", "logs", "--set-order", "timestamp"]).exits(0);
+    check_options(&cluster);
     cluster.anser(&["put", "logs/a", "1", "--consistency", "all"]).exits(0);
     let dropped = keyspace(&cluster, &["drop", "logs", "--json"]).exits(0).json();
     assert_eq!(dropped, json!({"name": "logs", "dropped": true}));
@@ -70,6 +71,31 @@ fn a_dropped_keyspace_is_gone_on_all_nodes_also_after_a_restart() {
     keyspace(&cluster, &["create", "logs"]).exits(0);
     cluster.restart();
     cluster.anser(&["get", "logs/a"]).exits(1);
+    assert_eq!(set_order(&cluster, "logs"), "executor", "options are dropped with their keyspace");
+    assert_eq!(set_order(&cluster, "default"), "timestamp");
+}
+
+fn set_order(cluster: &TestCluster, name: &str) -> serde_json::Value {
+    keyspace(cluster, &["show", name, "--json"]).exits(0).json()["set_order"].clone()
+}
+
+/// Expects `logs` in timestamp order, and leaves both it and `default` so.
+fn check_options(cluster: &TestCluster) {
+    assert_eq!(set_order(cluster, "logs"), "timestamp");
+    cluster.cli("keyspace alter logs --set-order executor").exits(0);
+    assert!(!cluster.cli("keyspace list").exits(0).text().contains("set_order"));
+    cluster.cli("keyspace alter logs --set-order timestamp").exits(0);
+    let altered = cluster.cli("keyspace alter default --set-order timestamp --ttl 7d").exits(0);
+    assert!(altered.text().contains(" set_order=timestamp ttl=7d "), "{}", altered.text());
+    cluster.cli("keyspace alter logs --set-order executor --replicas 2").refused(2, &["--set-order and"]);
+
+    // A refused option leaves everything else undone.
+    let remedy = ["use an available keyspace"];
+    cluster.cli("keyspace create bank --mode linearizable --set-order timestamp").refused(2, &remedy);
+    cluster.cli("keyspace create bank --mode linearizable --set-order executor").exits(0);
+    cluster.cli("keyspace alter bank --set-order timestamp").refused(2, &remedy);
+    cluster.cli("keyspace alter bank --set-order timestamp --ttl 7d").refused(2, &remedy);
+    assert_eq!(cluster.cli("keyspace show bank --json").exits(0).json()["ttl"], json!(null));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use anser_client::keyspaces::{
 use anser_client::linearizable::Mode;
 use anser_client::ring::Ring;
 use anser_client::{Client, KeyspaceName, RingError};
+use anser_model::ring::KeyspaceOptions;
 use anser_node::duration;
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -27,7 +28,7 @@ pub const BLINDS: [(&str, Blind); 3] =
 /// The properties without effect in a linearizable keyspace. JSON keeps them, so that it has one shape.
 const AVAILABLE_ONLY: [&str; 2] = ["blind", "conflicts"];
 
-/// A keyspace, its mode, its grouping and its feed.
+/// A keyspace, its mode, its grouping, its feed and its options.
 #[derive(Clone, Debug)]
 pub struct KeyspaceSpec {
     pub keyspace: Keyspace,
@@ -35,9 +36,15 @@ pub struct KeyspaceSpec {
     pub is_grouped: bool,
     /// The retention of the change feed, if there is one.
     pub feed: Option<Duration>,
+    pub options: KeyspaceOptions,
 }
 
 impl KeyspaceSpec {
+    /// A keyspace without groups, a feed or options.
+    pub fn plain(keyspace: Keyspace, mode: Mode) -> KeyspaceSpec {
+        KeyspaceSpec { keyspace, mode, is_grouped: false, feed: None, options: KeyspaceOptions::default() }
+    }
+
     /// Fetches all keyspaces.
     pub async fn all(client: &Client) -> Result<Vec<KeyspaceSpec>, Failure> {
         Ok(KeyspaceSpec::all_in(&explain(client, client.ring().await).await?))
@@ -48,6 +55,7 @@ impl KeyspaceSpec {
         let define = |(keyspace, mode): (Keyspace, Mode)| KeyspaceSpec {
             is_grouped: ring.is_grouped(&keyspace.name),
             feed: ring.feed_retention(&keyspace.name),
+            options: ring.keyspace_options(&keyspace.name).into_iter().collect(),
             keyspace,
             mode,
         };
@@ -67,13 +75,21 @@ impl KeyspaceSpec {
             fields.insert("mode".to_owned(), choice_name(&MODES, &self.mode).into());
             fields.insert("grouped".to_owned(), self.is_grouped.into());
             fields.insert("feed".to_owned(), json!(self.feed.map(duration::format)));
+            for option in self.options.with_defaults() {
+                fields.insert(option.name().to_owned(), option.value().into());
+            }
         }
         document
     }
 
-    /// The definition on one line.
+    /// The definition on one line, without the options that have their defaults.
     pub fn summary(&self) -> String {
-        let document = self.document();
+        let mut document = self.document();
+        if let Value::Object(fields) = &mut document {
+            for option in self.options.with_defaults().filter(|option| option.is_default()) {
+                fields.remove(option.name());
+            }
+        }
         let applies = |name: &str| self.mode == Mode::Available || !AVAILABLE_ONLY.contains(&name);
         let pairs = document.as_object().into_iter().flatten();
         let pairs = pairs

@@ -1,5 +1,6 @@
 //! `anser keyspace`: creates, lists, alters and drops keyspaces.
 
+mod options;
 mod replication;
 
 use crate::cluster::failover_advice;
@@ -9,13 +10,14 @@ use crate::output::warnings::PauseArgs;
 use crate::ring_error::explain;
 use crate::{ClientArgs, output, parse};
 use anser_client::keyspaces::{
-    Blind, Compression, Conflicts, DcName, Durability, Properties, QuorumKind, Replicas,
+    Blind, Compression, Conflicts, DcName, Durability, KeyspaceOption, Properties, QuorumKind, Replicas,
 };
 use anser_client::linearizable::Mode;
 use anser_client::ring::Warning;
 use anser_client::{Client, KeyspaceName, Level};
 use anser_model::ring::Record;
 use anser_node::duration;
+use options::OptionArgs;
 use replication::ReplicationArgs;
 use serde_json::json;
 use std::time::Duration;
@@ -31,9 +33,11 @@ Examples:
   anser keyspace create counters --replicas dc1=3,dc2=2 --conflicts last_write_wins
   anser keyspace create bank --mode linearizable
   anser keyspace create events --grouped
+  anser keyspace create sessions --set-order timestamp
 
 Defaults: --mode available --replicas 3 --read quorum --write quorum --quorum sloppy
 --conflicts siblings --durability fsync --blind supersede --ttl off --compression lz4 --feed off
+--set-order executor
 
 A linearizable keyspace takes only --replicas, --ttl, --compression, --feed and --grouped. Each of
 its requests needs a majority of the key's replicas over all data centres.
@@ -141,6 +145,8 @@ pub struct PropertyArgs {
     /// Retention of the change feed, such as 24h, or off: how long a consumer of `anser feed` may pause
     #[arg(long, value_name = "DURATION", value_parser = feed_setting)]
     feed: Option<FeedSetting>,
+    #[command(flatten)]
+    options: OptionArgs,
 }
 
 /// The value of `--feed`.
@@ -164,21 +170,25 @@ impl KeyspaceCommand {
             KeyspaceCommand::Alter { grouped: true, .. } => Err(unalterable("grouped")),
             KeyspaceCommand::Alter { name, mode: None, grouped: false, properties, replication, client } => {
                 let feed = properties.feed;
+                let options = properties.options.given();
                 let properties = Properties::from(properties);
-                if properties == Properties::default() && feed.is_none() {
+                if properties == Properties::default() && feed.is_none() && options.is_empty() {
                     return Err(Failure::usage(
                         "keyspace alter: no property given; see `anser keyspace alter --help`",
                     ));
                 }
                 if properties.replicas.is_some() {
-                    if feed.is_some() {
-                        return Err(Failure::usage(
-                            "keyspace alter: change --feed and --replicas with separate commands",
-                        ));
+                    let other = feed.map(|_| "feed").or(options.first().map(|option| option.name()));
+                    if let Some(other) = other {
+                        let flag = other.replace('_', "-");
+                        return Err(Failure::usage(format!(
+                            "keyspace alter: change --{flag} and --replicas with separate commands"
+                        )));
                     }
                     return replication.run(&client, &name, properties).await;
                 }
-                let alter = async |client: &Client, _: &_| alter(client, &name, properties, feed).await;
+                let alter =
+                    async |client: &Client, _: &_| alter(client, &name, properties, &options, feed).await;
                 let altered = client.run_as_operator(alter).await;
                 altered.map_err(|failure| failure.at("keyspace alter"))?.print(client.json)
             }
@@ -223,7 +233,18 @@ async fn create(
     properties: PropertyArgs,
 ) -> Result<KeyspaceSpec, Failure> {
     let retention = properties.feed.and_then(|feed| feed.retention);
+    // Defaults need no change, so they are accepted during an upgrade too.
+    let mut options = properties.options.given();
+    options.retain(|option| !option.is_default());
+    if !options.is_empty() {
+        options::check(client, name, mode, &options).await?;
+    }
     explain(client, definition::create(client, name, mode, is_grouped, properties.into()).await).await?;
+    if !options.is_empty() {
+        let remedy = "the keyspace was created; set its options and any feed with `anser keyspace alter`";
+        let result = explain(client, client.set_keyspace_options(name, &options).await).await;
+        result.map_err(|failure| failure.and(remedy))?;
+    }
     if retention.is_some() {
         let remedy = "the keyspace was created; add its feed with `anser keyspace alter --feed`";
         let result = explain(client, client.set_feed(name, retention).await).await;
@@ -238,16 +259,30 @@ async fn alter(
     client: &Client,
     name: &KeyspaceName,
     properties: Properties,
+    options: &[KeyspaceOption],
     feed: Option<FeedSetting>,
 ) -> Result<KeyspaceSpec, Failure> {
     // The properties come first, since they are the more likely to be refused.
     let has_properties = properties != Properties::default();
+    let has_options = !options.is_empty();
     if has_properties {
+        if has_options {
+            let mode = KeyspaceSpec::find(client, name).await?.mode;
+            options::check(client, name, mode, options).await?;
+        }
         explain(client, client.alter_keyspace(name, properties).await).await?;
+    }
+    if has_options {
+        match explain(client, client.set_keyspace_options(name, options).await).await {
+            Err(failure) if has_properties => {
+                return Err(failure.and("some properties were changed; repeat the command"));
+            }
+            result => result?,
+        }
     }
     if let Some(feed) = feed {
         match explain(client, client.set_feed(name, feed.retention).await).await {
-            Err(failure) if has_properties => {
+            Err(failure) if has_properties || has_options => {
                 return Err(failure.at("--feed").and("the other properties were changed"));
             }
             result => result?,
@@ -327,6 +362,7 @@ impl From<PropertyArgs> for Properties {
             ttl,
             compression,
             feed: _,
+            options: _,
         } = args;
         Properties { replicas, read, write, quorum, conflicts, durability, blind, ttl_ms: ttl, compression }
     }
@@ -336,7 +372,7 @@ impl From<PropertyArgs> for Properties {
 mod tests {
     use super::*;
     use crate::definition::document;
-    use anser_client::keyspaces::Keyspace;
+    use anser_client::keyspaces::{Keyspace, SetOrder};
 
     #[test]
     fn replicas_are_a_number_or_one_for_each_data_centre() {
@@ -352,8 +388,7 @@ mod tests {
     fn properties_are_printed_with_their_option_names_and_values() {
         let mut keyspace = Keyspace::first();
         assert_eq!(
-            KeyspaceSpec { keyspace: keyspace.clone(), mode: Mode::Available, is_grouped: false, feed: None }
-                .summary(),
+            KeyspaceSpec::plain(keyspace.clone(), Mode::Available).summary(),
             "default: blind=supersede compression=lz4 conflicts=siblings durability=fsync mode=available \
              quorum=sloppy read=quorum replicas=3 write=quorum"
         );
@@ -370,9 +405,18 @@ mod tests {
             assert!(feed_setting(bad).is_err(), "{bad}");
         }
         let feed = feed_setting("36h").unwrap().retention;
-        let spec =
-            KeyspaceSpec { keyspace: Keyspace::first(), mode: Mode::Available, is_grouped: false, feed };
+        let spec = KeyspaceSpec { feed, ..KeyspaceSpec::plain(Keyspace::first(), Mode::Available) };
         assert!(spec.summary().contains(" feed=36h "));
+    }
+
+    #[test]
+    fn json_has_every_option_and_the_summary_omits_defaults() {
+        let mut spec = KeyspaceSpec::plain(Keyspace::first(), Mode::Available);
+        assert_eq!(spec.document()["set_order"], "executor");
+        assert!(!spec.summary().contains("set_order"));
+        spec.options.extend([KeyspaceOption::SetOrder(SetOrder::Timestamp)]);
+        assert_eq!(spec.document()["set_order"], "timestamp");
+        assert!(spec.summary().contains(" set_order=timestamp"));
     }
 
     #[test]

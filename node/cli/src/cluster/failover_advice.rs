@@ -30,10 +30,7 @@ pub async fn print_about(client: &Client, keyspaces: &[KeyspaceSpec]) {
 
 /// Prints the advice for a new cluster, whose only keyspace is `default`.
 pub fn print_for_new_cluster<'a>(members: impl Iterator<Item = &'a DcName>) {
-    print(
-        members,
-        &[KeyspaceSpec { keyspace: Keyspace::first(), mode: Mode::Available, is_grouped: false, feed: None }],
-    );
+    print(members, &[KeyspaceSpec::plain(Keyspace::first(), Mode::Available)]);
 }
 
 /// Prints the advice on stderr, if there is any. `members` has the data centre of each member.
@@ -113,7 +110,7 @@ mod tests {
         for (sizes, setting, expected) in cases {
             let nodes = dcs.iter().zip(sizes.iter().copied()).collect();
             let keyspace = Keyspace { replicas: setting.clone(), ..Keyspace::first() };
-            let definition = KeyspaceSpec { keyspace, mode: Mode::Available, is_grouped: false, feed: None };
+            let definition = KeyspaceSpec::plain(keyspace, Mode::Available);
             let replicas = wan_advice::replicas(&nodes, &definition);
             assert_eq!(needed_by_quorum(&replicas), expected, "{sizes:?} {setting:?}");
         }
@@ -124,8 +121,7 @@ mod tests {
         let dcs = dcs();
         let nodes = dcs.iter().zip([3, 3]).collect();
         let local = Keyspace { read: Level::LocalQuorum, write: Level::LocalQuorum, ..Keyspace::first() };
-        let available =
-            |keyspace| KeyspaceSpec { keyspace, mode: Mode::Available, is_grouped: false, feed: None };
+        let available = |keyspace| KeyspaceSpec::plain(keyspace, Mode::Available);
         assert!(lines(&nodes, &[available(local)]).is_empty());
         let many = lines(&nodes, &vec![available(Keyspace::first()); 10]);
         assert_eq!(many.len(), COMMANDS_MAX + 1);
@@ -135,12 +131,7 @@ mod tests {
     #[test]
     fn linearizable_keyspace_is_never_advised_a_local_level() {
         let dcs = dcs();
-        let linearizable = [KeyspaceSpec {
-            keyspace: Keyspace::first(),
-            mode: Mode::Linearizable,
-            is_grouped: false,
-            feed: None,
-        }];
+        let linearizable = [KeyspaceSpec::plain(Keyspace::first(), Mode::Linearizable)];
         let advice = lines(&dcs.iter().zip([3, 3]).collect(), &linearizable).concat();
         assert!(advice.contains("while a or b is down") && !advice.contains("local_quorum"), "{advice}");
         assert!(

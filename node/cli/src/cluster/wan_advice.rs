@@ -104,7 +104,7 @@ mod tests {
             keyspace.replicas = Replicas::Table(dcs.iter().cloned().zip(factors.iter().copied()).collect());
         }
         let nodes = dcs.iter().zip(sizes.iter().copied()).collect();
-        note(&nodes, &KeyspaceSpec { keyspace, mode, is_grouped: false, feed: None }).unwrap_or_default()
+        note(&nodes, &KeyspaceSpec::plain(keyspace, mode)).unwrap_or_default()
     }
 
     #[test]

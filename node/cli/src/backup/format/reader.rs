@@ -150,6 +150,7 @@ impl<R: Read> BackupReader<R> {
                 | Record::Header(_)
                 | Record::HeaderWithModes { .. }
                 | Record::HeaderWithFeeds { .. }
+                | Record::HeaderWithOptions { .. }
                 | Record::HeaderWithGroups { .. } => {
                     return Err(self.corrupt("it has a second header"));
                 }

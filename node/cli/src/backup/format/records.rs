@@ -1,12 +1,13 @@
 //! The upper layer of a backup file: its records, encoded with postcard. No record spans blocks.
 //!
-//! postcard is positional, so fields never change. New content, such as a new keyspace property,
-//! is an appended variant of [`Record`], which older releases refuse instead of dropping it.
+//! postcard is positional, so fields never change. New content is an appended variant of [`Record`] or a new
+//! keyspace option. Older releases refuse both instead of dropping them.
 
 use super::base::BaseId;
 use crate::bulk::saved::{BackupPart, Piece, SavedKeyspace, SavedSnapshot, TornCollections};
 use anser_client::access::AccessList;
 use anser_client::{Key, KeyspaceName};
+use anser_model::ring::KeyspaceOptions;
 use anser_model::types::operation::Kind;
 use anser_proto::feed::read::FeedPosition;
 use bytes::Bytes;
@@ -74,6 +75,15 @@ pub(super) enum Record {
     },
     /// Only in the segments of a repository.
     Feed(FeedRecord),
+    /// Like `HeaderWithFeeds`, if any keyspace has an option that differs from its default. The ring record
+    /// fixes the encoding of each index's list.
+    HeaderWithOptions {
+        header: BackupHeader,
+        linearizable: Vec<usize>,
+        grouped: Vec<usize>,
+        feeds: Vec<(usize, u64)>,
+        options: Vec<(usize, KeyspaceOptions)>,
+    },
 }
 
 /// The records that a segment has besides those of its keys.
@@ -153,7 +163,12 @@ impl BackupHeader {
         let keyspaces = self.keyspaces.iter().enumerate();
         let feeds: Vec<(usize, u64)> =
             keyspaces.filter_map(|(index, keyspace)| Some((index, keyspace.feed_ms?))).collect();
+        let lists = self.keyspaces.iter().map(|keyspace| keyspace.options.clone()).enumerate();
+        let options: Vec<(usize, KeyspaceOptions)> = lists.filter(|(_, list)| !list.is_empty()).collect();
         match linearizable.is_empty() {
+            _ if !options.is_empty() => {
+                Record::HeaderWithOptions { header: self, linearizable, grouped, feeds, options }
+            }
             _ if !feeds.is_empty() => Record::HeaderWithFeeds { header: self, linearizable, grouped, feeds },
             _ if !grouped.is_empty() => Record::HeaderWithGroups { header: self, linearizable, grouped },
             true => Record::Header(self),
@@ -166,6 +181,13 @@ impl BackupHeader {
         let (mut header, linearizable) = match record {
             Record::Header(header) => (header, Vec::new()),
             Record::HeaderWithModes { header, linearizable } => (header, linearizable),
+            Record::HeaderWithOptions { mut header, linearizable, grouped, feeds, options } => {
+                for (index, list) in options {
+                    header.keyspaces.get_mut(index)?.options = list;
+                }
+                let record = Record::HeaderWithFeeds { header, linearizable, grouped, feeds };
+                return BackupHeader::from_record(record);
+            }
             Record::HeaderWithFeeds { mut header, linearizable, grouped, feeds } => {
                 for (index, retention_ms) in feeds {
                     header.keyspaces.get_mut(index)?.feed_ms = Some(retention_ms);

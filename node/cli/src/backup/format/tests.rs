@@ -11,7 +11,7 @@ use super::*;
 use crate::bulk::saved::{BackupPart, SavedKeyspace, SavedSnapshot};
 use crate::bulk::saved::{Piece, SavedKey};
 use anser_client::access::{AccessList, Permission};
-use anser_client::keyspaces::{Blind, DcName, Keyspace, Replicas};
+use anser_client::keyspaces::{Blind, DcName, Keyspace, KeyspaceOption, Replicas, SetOrder};
 use anser_client::linearizable::Mode;
 use anser_client::types::StoredCollection;
 use anser_client::{Key, KeyspaceName, Revision, StoredValue};
@@ -446,4 +446,21 @@ fn header_with_feeds_encodes_to_its_golden_bytes_and_back() {
     let plain = postcard::to_allocvec(&sample.0).unwrap();
     assert_eq!(hex(&record), format!("15{}010101010100e807", hex(&plain)));
     assert_eq!(decode(&encode(&sample)).unwrap(), sample);
+}
+
+#[test]
+fn header_with_options_encodes_to_its_golden_bytes_and_back() {
+    let mut sample = linearizable_sample();
+    sample.0.keyspaces[1].feed_ms = Some(1000);
+    sample.0.keyspaces[0].options.extend([KeyspaceOption::SetOrder(SetOrder::Timestamp)]);
+    let record = postcard::to_allocvec(&sample.0.clone().into_record()).unwrap();
+    let plain = postcard::to_allocvec(&sample.0).unwrap();
+    assert_eq!(hex(&record), format!("17{}0101000101e8070100010001", hex(&plain)));
+    assert_eq!(decode(&encode(&sample)).unwrap(), sample);
+
+    let mut unknown_tag = record;
+    let tag_at = unknown_tag.len() - 2;
+    unknown_tag[tag_at] = 127;
+    let error = decode(&BlockEncoder::default().encode(&unknown_tag)).unwrap_err();
+    assert!(error.to_string().contains("use a newer anser"), "{error}");
 }

@@ -198,7 +198,20 @@ async fn create(client: &Client, definition: &SavedKeyspace, overwrite: bool) ->
         result = create(&properties).await;
     }
     explain(client, result).await.map_err(|failure| failure.at("cannot create it"))?;
+    restore_options(client, definition).await?;
     restore_feed(client, definition).await.map(|()| true)
+}
+
+/// Sets the backup's options, unless the cluster or the certificate does not allow that. The difference is
+/// then reported.
+async fn restore_options(client: &Client, definition: &SavedKeyspace) -> Result<(), Failure> {
+    if definition.options.is_empty() {
+        return Ok(());
+    }
+    match client.set_keyspace_options(&definition.name, definition.options.as_slice()).await {
+        Err(RingError::NotAllowed | RingError::OldMembers(_)) => Ok(()),
+        result => explain(client, result).await,
+    }
 }
 
 /// Turns the feed on if the backup has one, unless the cluster or the certificate does not allow that. The
@@ -221,13 +234,17 @@ async fn adopt(
 ) -> Result<(), Failure> {
     let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
     let mut properties = alterable(definition.properties.clone());
+    let has_nothing_new = properties == alterable(existing.properties.clone())
+        && definition.feed_ms.is_none()
+        && definition.options.is_empty();
     if *existing != SavedKeyspace::new(&Keyspace::first(), Mode::Available)
         || definition.is_linearizable
-        || (properties == alterable(existing.properties.clone()) && definition.feed_ms.is_none())
+        || has_nothing_new
         || holds_keys(client, &existing.name, level).await?
     {
         return Ok(());
     }
+    restore_options(client, definition).await?;
     restore_feed(client, definition).await?;
     let mut result = client.alter_keyspace(&existing.name, properties.clone()).await;
     // Once for the read level, and once for the write level.
@@ -279,6 +296,7 @@ fn differences(actual: &SavedKeyspace, wanted: &SavedKeyspace) -> Option<String>
             mode: one.mode(),
             is_grouped: one.is_grouped,
             feed: one.feed_ms.map(Duration::from_millis),
+            options: one.options.clone(),
         }
         .document()
     });

@@ -38,9 +38,10 @@ impl Inventory {
                     if record.is_linearizable(keyspace.id) { Mode::Linearizable } else { Mode::Available };
                 let is_grouped = record.is_grouped(keyspace.id);
                 let feed_ms = record.feed_retention_ms(keyspace.id);
+                let options = record.options_of(keyspace.id);
                 keyspaces.insert(
                     keyspace.id,
-                    SavedKeyspace { is_grouped, feed_ms, ..SavedKeyspace::new(keyspace, mode) },
+                    SavedKeyspace { is_grouped, feed_ms, options, ..SavedKeyspace::new(keyspace, mode) },
                 );
             }
         }

@@ -6,6 +6,7 @@ use crate::definition;
 use anser_client::keyspaces::{Keyspace, Properties};
 use anser_client::linearizable::Mode;
 use anser_client::{Key, KeyspaceName};
+use anser_model::ring::KeyspaceOptions;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::str::FromStr;
@@ -28,6 +29,9 @@ pub struct SavedKeyspace {
     /// The retention of the change feed. Encoded apart, in `Record::HeaderWithFeeds`.
     #[serde(skip)]
     pub feed_ms: Option<u64>,
+    /// Encoded apart, in `Record::HeaderWithOptions`.
+    #[serde(skip)]
+    pub options: KeyspaceOptions,
 }
 
 /// The linearizable keyspaces that a backup holds as they were at one instant.
@@ -157,6 +161,7 @@ impl SavedKeyspace {
             is_linearizable: mode == Mode::Linearizable,
             is_grouped: false,
             feed_ms: None,
+            options: KeyspaceOptions::default(),
         }
     }
 }
@@ -166,6 +171,7 @@ impl From<&definition::KeyspaceSpec> for SavedKeyspace {
         SavedKeyspace {
             is_grouped: current.is_grouped,
             feed_ms: current.feed.and_then(|retention| u64::try_from(retention.as_millis()).ok()),
+            options: current.options.clone(),
             ..SavedKeyspace::new(&current.keyspace, current.mode)
         }
     }
