@@ -149,6 +149,8 @@ export interface Keyspace {
   durability: string;
   ttl_ms: number | null;
   feed_ms: number | null;
+  /** The options that differ from their defaults, by name. */
+  options: Record<string, string>;
   health: HealthCounts | null;
   /** At index `n`, the number of partitions with `n` live replicas. */
   live_replicas: number[] | null;

@@ -168,6 +168,7 @@ export function keyspaces(cluster, rates, { filter, isExpanded }) {
     ["Durability", (one) => one.durability],
     ["TTL", (one) => one.ttl_ms === null ? NONE : duration(one.ttl_ms / 1000), "number"],
     ["Feed", (one) => one.feed_ms === null ? NONE : duration(one.feed_ms / 1000), "number"],
+    ["Options", (one) => Object.entries(one.options).map((option) => option.join("=")).join(" ") || NONE],
   ];
   /** @type {Column<Keyspace>[]} */
   const own = [["Requests/s", (one) => number(rates?.get(one.name)), "number"]];

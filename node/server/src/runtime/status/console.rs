@@ -213,13 +213,16 @@ fn keyspace(keyspace: &Keyspace, record: &Record, survey: &RingSurvey, meter: &N
         Durability::Fsync => "fsync",
         Durability::Interval => "interval",
     };
+    let options = record.options_of(keyspace.id);
+    let options: BTreeMap<&str, String> =
+        options.as_slice().iter().map(|option| (option.name(), option.value())).collect();
     json!({
         "name": keyspace.name.as_str(), "is_linearizable": record.is_linearizable(keyspace.id),
         "replicas": replicas, "read": keyspace.read.to_string(), "write": keyspace.write.to_string(),
         "quorum": quorum, "conflicts": conflicts, "durability": durability, "ttl_ms": keyspace.ttl_ms,
         "health": survey.profiles.get(&keyspace.replicas), "requests": meter.requests_to(keyspace.id),
         "live_replicas": survey.live_replicas.get(&keyspace.name),
-        "feed_ms": record.feed_retention_ms(keyspace.id),
+        "feed_ms": record.feed_retention_ms(keyspace.id), "options": options,
     })
 }
 
