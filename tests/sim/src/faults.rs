@@ -135,6 +135,7 @@ impl Faults {
             Kind::ChangeAccess => changes::change_access(cluster, n, rng),
             Kind::Maintenance => changes::change_maintenance(cluster, n, rng),
             Kind::ChangeFeed => changes::change_feed(cluster, n, rng),
+            Kind::ChangeSetOrder => changes::change_set_order(cluster, n, rng),
             Kind::ChangeRing => changes::change_ring(cluster, n, rng),
             Kind::ChangeMembers => changes::change_members(cluster, n, rng),
             Kind::ChangeReplication => changes::change_replication(cluster, n, rng),

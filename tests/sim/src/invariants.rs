@@ -96,6 +96,7 @@ pub(crate) mod ring_versions_grow;
 pub(crate) mod safe_stops_keep_quorums;
 pub(crate) mod scans_are_complete;
 pub(crate) mod sessions_are_monotonic;
+pub(crate) mod sets_follow_their_node;
 pub(crate) mod siblings_are_concurrent;
 pub(crate) mod slow_is_not_down;
 pub(crate) mod snapshots_are_consistent;

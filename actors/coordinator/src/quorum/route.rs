@@ -13,7 +13,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_model::level::{ReplicaSite, UnsatisfiableLevel};
-use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas};
+use anser_model::ring::{Blind, Conflicts, DcName, Durability, QuorumKind, Record, Replicas, SetOrder};
 use anser_model::{Key, KeyspaceId, KeyspaceName, Level, NodeId, PartitionId, Requirement, RingVersion};
 use anser_proto::quorum::majority::majority_dc;
 
@@ -31,6 +31,7 @@ pub(crate) struct KeyspaceInfo {
     pub conflicts: Conflicts,
     pub durability: Durability,
     pub blind: Blind,
+    pub set_order: SetOrder,
     pub ttl_ms: Option<u64>,
     pub is_linearizable: bool,
     pub is_grouped: bool,
@@ -199,6 +200,7 @@ impl Ring {
                 conflicts: keyspace.conflicts,
                 durability: keyspace.durability,
                 blind: keyspace.blind,
+                set_order: record.set_order(keyspace.id),
                 ttl_ms: keyspace.ttl_ms,
                 is_linearizable: record.is_linearizable(keyspace.id),
                 is_grouped: record.is_grouped(keyspace.id),

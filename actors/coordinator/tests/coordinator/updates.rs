@@ -9,6 +9,7 @@ mod prefetch;
 mod reading;
 mod setting;
 mod slow;
+mod timestamps;
 mod unread;
 
 use crate::rig::*;

@@ -14,8 +14,8 @@ use crate::setup;
 use anser_model::KeyspaceName;
 use anser_model::ring::{
     AccessAction, AccessChange, Blocker, CertificateName, Change, Compression, DcName, Keyspace,
-    MemberChange, MemberChanges, Permission, Properties, QuorumKind, Replicas, ReplicationChange, Rights,
-    RosterEntry, Weight,
+    KeyspaceOption, MemberChange, MemberChanges, Permission, Properties, QuorumKind, Replicas,
+    ReplicationChange, Rights, RosterEntry, SetOrder, Weight,
 };
 use anser_proto::Version;
 
@@ -73,6 +73,16 @@ pub(super) fn change_feed(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
     let name = off.unwrap_or(&sources[rng.index(sources.len())]).keyspace.clone();
     let retention_ms = if off.is_none() && rng.chance(400_000) { 0 } else { setup::feed_retention_ms(rng) };
     operator::request_change(cluster, n, TIMEOUT_MS.1, Change::Feed { name, retention_ms });
+}
+
+/// An operator at node `n` chooses the order of the `Set`s in a keyspace of typed keys, mostly by timestamp.
+pub(super) fn change_set_order(cluster: &mut Cluster, n: usize, rng: &mut SimRng) {
+    cluster.recorder.count_fault(Injected::RingChange);
+    let slots = cluster.oracle.typed_slots();
+    let name = cluster.oracle.slots[slots.start + rng.index(slots.len())].keyspace_name.clone();
+    let order = if rng.chance(200_000) { SetOrder::Executor } else { SetOrder::Timestamp };
+    let options = vec![KeyspaceOption::SetOrder(order)];
+    operator::request_change(cluster, n, TIMEOUT_MS.1, Change::Options { name, options });
 }
 
 /// Requests a random keyspace change at node `n`.

@@ -2,8 +2,9 @@
 //!
 //! [`batches`] observes the replicas that execute commands, [`states`] checks every state that is stored or
 //! sent, [`stubs`] checks shrinking, and [`writers`] follows syncs and writer IDs. [`prefetches`] matches
-//! updates with their probes.
+//! updates with their probes, and [`answered`] compares `Set`s with the earlier answers of their nodes.
 
+mod answered;
 mod batches;
 mod prefetches;
 pub(crate) mod states;
@@ -29,6 +30,7 @@ use std::rc::Rc;
 pub(crate) struct TypedKeys {
     /// The batches that are neither executed nor answered, oldest first.
     batches: Vec<ReceivedBatch>,
+    answered: answered::AnsweredWrites,
     mints: HashMap<RequestId, Write>,
     /// The slot of the batch that the last append has executed.
     executed: Option<usize>,
@@ -108,6 +110,9 @@ impl TypedKeys {
     /// Observes a message that an actor of node `n` sends.
     pub(super) fn observe_message(&mut self, view: &mut View<'_>, n: usize, envelope: &Envelope) {
         view.oracle.types.clocks.note_system(n, view.nodes[n].wall_offset_ms);
+        if view.profile.has_lone_sets {
+            self.answered.observe_message(view, n, envelope);
+        }
         let mut asked = None;
         if envelope.from.role == Role::Replica && !envelope.body.is_request() {
             let request = (n, envelope.to, envelope.op);

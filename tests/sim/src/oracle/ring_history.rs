@@ -1,7 +1,7 @@
 //! The history of committed ring records, and the outcomes of operators' changes.
 
-use anser_model::ring::{Change, ChangeId, DcName, MemberState, Record};
-use anser_model::{NodeId, RingVersion};
+use anser_model::ring::{Change, ChangeId, DcName, MemberState, Record, SetOrder};
+use anser_model::{KeyspaceId, NodeId, RingVersion};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,6 +51,11 @@ impl RingHistory {
     /// The record of a ring version.
     pub fn at(&self, ring_version: RingVersion) -> Option<&Record> {
         self.decided.get(&ring_version).map(|record| &**record)
+    }
+
+    /// Whether any record has ordered the `Set`s of a keyspace by their timestamps.
+    pub fn has_had_timestamp_order(&self, keyspace: KeyspaceId) -> bool {
+        self.decided.values().any(|record| record.set_order(keyspace) == SetOrder::Timestamp)
     }
 
     /// The access changes that a record includes, oldest first; `None` if it no longer lists them all.

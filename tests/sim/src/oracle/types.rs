@@ -46,6 +46,8 @@ pub(crate) struct TypedRequest {
     pub read_for: Vec<usize>,
     /// Whether it was last sent to a fallback node's replica actor.
     pub is_at_fallback: bool,
+    /// Whether it is a lone `Set` that may have been stamped without a read.
+    pub is_in_timestamp_order: bool,
     /// Set if it ran in a batch that changed the key.
     pub execution: Option<Execution>,
 }

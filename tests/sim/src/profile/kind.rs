@@ -117,6 +117,8 @@ pub(crate) enum Kind {
     Maintenance,
     /// An operator turns a change feed off or on, or changes its retention.
     ChangeFeed,
+    /// An operator changes the order of the `Set`s in a keyspace of typed keys.
+    ChangeSetOrder,
 }
 
 impl Kind {
@@ -132,6 +134,7 @@ impl Kind {
                 | Kind::ChangeRing
                 | Kind::Maintenance
                 | Kind::ChangeFeed
+                | Kind::ChangeSetOrder
                 | Kind::ChangeMembers
                 | Kind::ChangeReplication
                 | Kind::ChangeRegisterReplicas
@@ -194,6 +197,7 @@ impl Kind {
             | Kind::ChangeRing
             | Kind::Maintenance
             | Kind::ChangeFeed
+            | Kind::ChangeSetOrder
             | Kind::ChangeAccess
             | Kind::ChangeReplication
             | Kind::ChangeRegisterReplicas
@@ -253,6 +257,7 @@ impl Kind {
             | Kind::ChangeRing
             | Kind::Maintenance
             | Kind::ChangeFeed
+            | Kind::ChangeSetOrder
             | Kind::ChangeAccess
             | Kind::ChangeReplication
             | Kind::ChangeRegisterReplicas

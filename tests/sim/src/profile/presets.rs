@@ -232,7 +232,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 72] = [
+pub const PROFILES: [Profile; 74] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -362,6 +362,16 @@ pub const PROFILES: [Profile; 72] = [
     Profile { name: "types_dcs", dcs: 2, nodes_per_dc: (2, 4), local_levels: 750_000, ..TYPED },
     Profile { name: "sets", faults: SETS_WITH_UPGRADES.faults.split_at(1).1, ..SETS_WITH_UPGRADES },
     SETS_WITH_UPGRADES,
+    types::SETS_BY_TIMESTAMP,
+    // Keys with cells, in two data centres.
+    Profile {
+        name: "types_timestamps",
+        dcs: 2,
+        nodes_per_dc: (2, 3),
+        local_levels: 500_000,
+        faults: types::SETS_BY_TIMESTAMP.faults.split_at(1).1,
+        ..TYPED
+    },
     SKETCHES,
     GROUPS,
     Profile { name: "groups_linearizable", has_registers: true, faults: mixes::GROUPED_REGISTERS, ..GROUPS },

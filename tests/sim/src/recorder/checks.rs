@@ -65,6 +65,7 @@ names! {
         MetadataIsBounded = "metadata_is_bounded",
         RequestsAreAtomic = "requests_are_atomic",
         CommandsHaveOneOrder = "commands_have_one_order",
+        SetsFollowTheirNode = "sets_follow_their_node",
         PagingIsInvisible = "paging_is_invisible",
         TreesAreComplete = "trees_are_complete",
         UnusedPagesAreDeleted = "unused_pages_are_deleted",

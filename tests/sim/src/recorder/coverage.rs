@@ -305,6 +305,8 @@ names! {
         SetAsBlindPut = "a single SET was minted as a blind put",
         SetMintedRemotely = "a single SET was minted for the coordinator of another node",
         SetRestamped = "a single SET was sent again with a later timestamp",
+        SetInTimestampOrder = "a single SET ran in timestamp order",
+        SetLostToFastClock = "a single SET in timestamp order was older than an acknowledged write",
         SetMintedAgain = "a single SET was minted again after a failover",
         BlindWriteOverCells = "a blind write was minted on a key with cells",
         TypesClashed = "a key had several types",

@@ -165,6 +165,10 @@ fn verify_executed(env: &mut Env<'_>, operation: &TypedOperation, reply: &Execut
         );
     }
     env.recorder.sometimes_if(Situation::RequirementFailed, reply.replies.contains(&Reply::Skipped));
+    // Such a `Set` may have lost to an earlier command. The checks resume if it has passed them all.
+    if env.oracle.types.requests[number].is_in_timestamp_order {
+        env.oracle.types.sequential.remove(&slot);
+    }
     if operation.intent.is_sequential {
         verify_sequential(env, operation, &reply.replies);
     } else if write.is_some() {
@@ -194,7 +198,11 @@ fn verify_replies(env: &mut Env<'_>, operation: &TypedOperation, reply: &Execute
         env.recorder.verify(Invariant::RepliesMatchPlainValues, result);
     } else if let Some(set) = request.write {
         let result = replies_match_plain_values::check_blind_set(oracle, set, must_see);
-        env.recorder.verify(Invariant::RepliesMatchPlainValues, result);
+        if request.is_in_timestamp_order {
+            env.recorder.sometimes_if(Situation::SetLostToFastClock, result.is_err());
+        } else {
+            env.recorder.verify(Invariant::RepliesMatchPlainValues, result);
+        }
     } else if let Some(Reply::Value(entry)) = reply.replies.first() {
         let expected = expect_read(env, operation, must_see);
         let value = entry.as_ref().map(|it| &it.value);

@@ -21,6 +21,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, UpdateCount};
 use anser_model::NodeId;
+use anser_model::ring::SetOrder;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::consensus::register::ExecuteReply;
@@ -244,6 +245,11 @@ impl UpdateCall {
         }
         let me = cx.view.config.me;
         let now = cx.now.tick;
+        let may_be_put = self.is_blind && now < self.answer_by;
+        if may_be_put && self.update.keyspace_info.set_order == SetOrder::Timestamp {
+            let started = BlindSet::start_by_timestamp(&mut self.update, self.answer_by, cx);
+            return self.follow_set(started, presence, cx);
+        }
         let node = if self.requester.is_client() {
             presence.reprobe(&self.update, cx);
             // Fallback nodes substitute for replicas that are down, not for full ones.
@@ -257,8 +263,11 @@ impl UpdateCall {
             self.failure.get_or_insert(Failure::NotReady);
             Some(me).filter(|me| !self.tried.contains(me) && self.update.may_execute(me))
         };
-        if self.is_blind && now < self.answer_by {
-            return self.start_set(node, presence, cx);
+        if may_be_put {
+            // Without an executor it is still written, but in no order with other commands.
+            let executor = node.filter(|node| self.update.write.is_current_replica(node));
+            let started = BlindSet::start(&mut self.update, executor, self.answer_by, presence, cx);
+            return self.follow_set(started, presence, cx);
         }
         // A call whose time has ended gets no executor, which would turn a failure into an unknown outcome.
         let node = if now < self.answer_by { node } else { None };
@@ -294,10 +303,13 @@ impl UpdateCall {
         }
     }
 
-    /// Starts a blind set. Without an executor it is still written, but in no order with other commands.
-    fn start_set(&mut self, executor: Option<NodeId>, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
-        let executor = executor.filter(|node| self.update.write.is_current_replica(node));
-        let (set, progress) = BlindSet::start(&mut self.update, executor, self.answer_by, presence, cx);
+    /// Continues with a blind set that has just started.
+    fn follow_set(
+        &mut self,
+        (set, progress): (BlindSet, SetProgress),
+        presence: &mut Presence,
+        cx: &mut Cx<'_>,
+    ) -> Next {
         self.op = set.op;
         self.handed_at = cx.now.tick;
         self.stage = Stage::Setting(set);

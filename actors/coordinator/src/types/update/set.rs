@@ -11,6 +11,9 @@
 //! cells takes the path of other updates, which keeps its causal context from growing.
 //!
 //! A coordinator that forms a read quorum with the executor saves the read's round trip by an [`unread`] put.
+//!
+//! In a keyspace with timestamp order, there is neither a read nor an executor. The put is stamped by this
+//! coordinator's clock, which has passed every write of the key that it has answered (I-336).
 
 mod put;
 mod unread;
@@ -126,7 +129,26 @@ impl BlindSet {
         presence: &Presence,
         cx: &mut Cx<'_>,
     ) -> (BlindSet, SetProgress) {
-        let mut set = BlindSet {
+        let mut set = BlindSet::new(executor, answer_by, cx);
+        set.mints_remotely = executor.is_some_and(|executor| is_eligible(update, executor, cx.view));
+        let progress =
+            if set.mints_remotely { set.read_own(update, cx) } else { set.read(update, presence, cx) };
+        (set, progress)
+    }
+
+    /// Sends the put of a lone set in timestamp order.
+    pub fn start_by_timestamp(
+        update: &mut RoutedUpdate,
+        answer_by: Tick,
+        cx: &mut Cx<'_>,
+    ) -> (BlindSet, SetProgress) {
+        let mut set = BlindSet::new(None, answer_by, cx);
+        let progress = set.put(update, cx);
+        (set, progress)
+    }
+
+    fn new(executor: Option<NodeId>, answer_by: Tick, cx: &mut Cx<'_>) -> BlindSet {
+        BlindSet {
             op: cx.view.next_number(),
             answer_by,
             executor,
@@ -134,13 +156,10 @@ impl BlindSet {
             newest: Hlc::default(),
             has_cells: false,
             puts: 0,
-            mints_remotely: executor.is_some_and(|executor| is_eligible(update, executor, cx.view)),
+            mints_remotely: false,
             unread: None,
             stage: Stage::Read,
-        };
-        let progress =
-            if set.mints_remotely { set.read_own(update, cx) } else { set.read(update, presence, cx) };
-        (set, progress)
+        }
     }
 
     /// Reads a quorum that includes the executor.

@@ -14,7 +14,7 @@ use crate::observers::View;
 use crate::oracle::{Change, ChangeFate, Execution, Mark, Replay, Step, WatermarkBounds, is_refused};
 use crate::recorder::{Invariant, Situation};
 use anser_machine::Now;
-use anser_model::state::Write;
+use anser_model::state::{Supersedes, Write};
 use anser_model::types::operation::{Command, Reply};
 use anser_model::{Hlc, KeyState, RingVersion, VersionBody};
 use anser_proto::client::ClientRequest;
@@ -88,6 +88,9 @@ fn likeliest_first(mut batches: Vec<(usize, Arrival)>, now: u64, tick: Tick) -> 
 impl TypedKeys {
     /// Observes a message just before an actor of node `n` handles it.
     pub fn observe_request(&mut self, view: &mut View<'_>, n: usize, envelope: &Envelope) {
+        if view.profile.has_lone_sets {
+            self.answered.observe_request(view, n, envelope);
+        }
         if let Body::Client(ClientRequest::Execute(execute)) | Body::ForwardExecute(execute) = &envelope.body
         {
             return self.observe_arrival(view, n, &execute.request.commands);
@@ -192,7 +195,13 @@ impl TypedKeys {
         if is_new && let Some(request) = view.oracle.types.lone_set(value) {
             view.recorder.sometimes_if(Situation::SetRestamped, is_resent);
             let number = view.oracle.begin(write.rid, slot, write.issued, false, Vec::new());
-            view.oracle.types.requests[request].write = Some(number);
+            // Without an executor, a `Set` looks the same in both orders.
+            let is_in_timestamp_order = write.seen == Supersedes::Older
+                && view.oracle.rings.has_had_timestamp_order(view.oracle.slots[slot].keyspace);
+            view.recorder.sometimes_if(Situation::SetInTimestampOrder, is_in_timestamp_order);
+            let request = &mut view.oracle.types.requests[request];
+            request.write = Some(number);
+            request.is_in_timestamp_order = is_in_timestamp_order;
         }
     }
 

@@ -30,6 +30,26 @@ pub(super) const SETS_WITH_UPGRADES: Profile = Profile {
     ],
     ..TYPED
 };
+/// Keyspaces switch between both orders, while clocks are wrong. A switch fails until every node is upgraded.
+pub(super) const SETS_BY_TIMESTAMP: Profile = Profile {
+    name: "sets_timestamps",
+    faults: &[
+        (Kind::Upgrade, 300),
+        (Kind::ChangeSetOrder, 250),
+        (Kind::UpdateFailure, 900),
+        (Kind::ClockJump, 1_000),
+        (Kind::OneWay, 3_000),
+        (Kind::Partition, 8_000),
+        (Kind::Crash, 5_000),
+        (Kind::PowerLoss, 25_000),
+        (Kind::Pause, 5_000),
+        (Kind::Panic, 2_000),
+        (Kind::SlowDisk, 5_000),
+        (Kind::LostDirectory, 12_000),
+        (Kind::ChangeMembers, 5_000),
+    ],
+    ..SETS_WITH_UPGRADES
+};
 /// Two data centres at local levels, so that most updates are concurrent. All nodes run the newest release.
 pub(super) const SKETCHES: Profile = Profile {
     name: "sketches",
