@@ -17,6 +17,7 @@ mod error;
 mod exchange;
 #[cfg(test)]
 pub(crate) mod fake;
+mod first_attempt;
 mod identities;
 mod large_reads;
 mod mailbox;
@@ -36,6 +37,8 @@ pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub(crate) use delivery::transfer_time;
 pub use error::StoreError;
+pub(crate) use exchange::{ReplyInbox, ReplySlot};
+pub(crate) use first_attempt::{BatchTime, FirstAttempt, KeyCommands};
 pub(crate) use large_reads::ListedElements;
 pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
 pub(crate) use persistence::{PERSISTENCE, Persistence};
@@ -109,6 +112,18 @@ pub struct Executed {
     pub replicas: u8,
     /// The number of replicas that had stored the result durably before the reply.
     pub durable: u8,
+}
+
+impl Executed {
+    /// The results in the outcome of a request of `count` commands.
+    fn of(outcome: Outcome, count: usize) -> Result<Executed, StoreError> {
+        match outcome {
+            Outcome::Executed(done) if done.replies.len() == count => {
+                Ok(Executed { replies: done.replies, replicas: done.replicas, durable: done.durable })
+            }
+            _ => Err(StoreError::Unknown("the coordinator sent an unexpected reply".to_owned())),
+        }
+    }
 }
 
 impl Store {
@@ -347,11 +362,15 @@ impl Store {
             return result;
         }
         let delivery = StoreDelivery::of(caller, keyspace, &key, &commands, start_by, persistence);
-        if commands.iter().any(|command| command.may_list() || command.is_scattered()) {
+        if Store::is_for_collection(&commands) {
             // Boxed, so that it does not enlarge the future of a plain get or put.
             return Box::pin(self.deliver_to_collection(delivery, key, commands, start_by)).await;
         }
         self.deliver(delivery, key, commands).await
+    }
+
+    fn is_for_collection(commands: &[Command]) -> bool {
+        commands.iter().any(|command| command.may_list() || command.is_scattered())
     }
 
     /// Applies the rules for large reads and for bulk writes.
@@ -411,33 +430,34 @@ impl Store {
         commands: Vec<Command>,
     ) -> Result<Executed, StoreError> {
         let StoreDelivery { keyspace, is_write, is_move, .. } = delivery;
-        let may_extend = || is_write && keyspace.is_linearizable && self.may_extend_requests();
-        let is_kept = (hands_over_data(&commands) || commits_block(&commands)) && may_extend();
+        // Either all attempts have their reply kept, or none does, even if the cluster is upgraded between them.
+        let is_kept = delivery.failed.is_none() && self.keeps_reply(&delivery, &commands);
+        let is_move = is_move && is_write && keyspace.is_linearizable && self.may_extend_requests();
         let delivery = StoreDelivery { kept_by: is_kept.then_some(&key), ..delivery };
-        let is_move = is_move && may_extend();
-        let extension =
-            || is_move.then(|| Box::new(RequestExtension { is_move, ..RequestExtension::default() }));
         let request = |rid, issued, retry: bool| {
-            ClientRequest::Execute(Box::new(ExecuteRequest {
-                keyspace: keyspace.name.clone(),
-                key: key.clone(),
-                request: Request {
-                    rid,
-                    issued,
-                    retry: retry && is_write,
-                    commands: commands.clone(),
-                    extension: extension(),
-                },
-                read_level: None,
-                write_level: None,
-            }))
+            let extension =
+                is_move.then(|| Box::new(RequestExtension { is_move, ..RequestExtension::default() }));
+            let retry = retry && is_write;
+            let request = Request { rid, issued, retry, commands: commands.clone(), extension };
+            Store::execution(keyspace, &key, request)
         };
-        match self.run(delivery, request).await? {
-            Outcome::Executed(done) if done.replies.len() == commands.len() => {
-                Ok(Executed { replies: done.replies, replicas: done.replicas, durable: done.durable })
-            }
-            _ => Err(StoreError::Unknown("the coordinator sent an unexpected reply".to_owned())),
-        }
+        Executed::of(self.run(delivery, request).await?, commands.len())
+    }
+
+    /// Whether the key's register will keep the reply to these commands.
+    fn keeps_reply(&self, delivery: &StoreDelivery<'_>, commands: &[Command]) -> bool {
+        let may_be_kept = delivery.is_write && delivery.keyspace.is_linearizable;
+        may_be_kept && (hands_over_data(commands) || commits_block(commands)) && self.may_extend_requests()
+    }
+
+    fn execution(keyspace: &Keyspace, key: &Key, request: Request) -> ClientRequest {
+        ClientRequest::Execute(Box::new(ExecuteRequest {
+            keyspace: keyspace.name.clone(),
+            key: key.clone(),
+            request,
+            read_level: None,
+            write_level: None,
+        }))
     }
 
     /// The catalogue, with the node's newest ring record.

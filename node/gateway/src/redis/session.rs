@@ -13,11 +13,13 @@ mod limits;
 pub(crate) mod peer_requests;
 pub(crate) mod protected_keys;
 pub(crate) mod pubsub;
+mod requests;
 pub(crate) mod sentinel;
 mod topics;
 mod waits;
 
 pub(crate) use limits::SessionLimits;
+pub(crate) use requests::SentRequest;
 
 use crate::auth::Caller;
 use crate::config::Config;
@@ -26,11 +28,10 @@ use crate::redis::batches::CallBatches;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::redis::keyspace::counts::KeyCounts;
-use crate::redis::outcome;
 use crate::refusals::Refusals;
-use crate::store::{Abandonment, Keyspace, Persistence, Store, StoreError, WriteSet};
+use crate::store::{Abandonment, Keyspace, Store, StoreError, WriteSet};
 use anser_model::Key;
-use anser_model::types::operation::{Command, Reply, Revision};
+use anser_model::types::operation::{Command, Revision};
 use anser_quic::LogLimiter;
 use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
@@ -339,73 +340,6 @@ impl Session {
     pub(crate) fn record_transaction(&self, durable: u8) {
         self.writes.update(|writes| writes + 1);
         self.durable.set(self.durable.get().into_iter().chain([durable]).min());
-    }
-
-    /// Executes checked commands as one request, unless it cannot start by `start_by`. Returns one reply per
-    /// command.
-    pub(crate) fn execute(
-        &self,
-        key: Key,
-        commands: Vec<Command>,
-        start_by: Instant,
-    ) -> impl Future<Output = Result<Vec<Reply>, StoreError>> {
-        self.execute_persistently(key, commands, start_by, Persistence::after(start_by))
-    }
-
-    /// Like [`Session::execute`], with other limits on the repetitions of a write in doubt.
-    pub(crate) async fn execute_persistently(
-        &self,
-        key: Key,
-        commands: Vec<Command>,
-        start_by: Instant,
-        persistence: Persistence<'_>,
-    ) -> Result<Vec<Reply>, StoreError> {
-        let started = Instant::now();
-        if started >= start_by {
-            return Err(StoreError::WaitedTooLong);
-        }
-        let returns_data = |command: &Command| command.is_read() || command.hands_over_data();
-        if self.is_backlogged.get() && commands.iter().any(returns_data) {
-            return Err(outcome::unread_replies());
-        }
-        let caller = self.caller()?;
-        let keyspace = self.keyspace()?;
-        let is_write = !commands.iter().all(Command::is_read);
-        let bytes = commands.iter().map(Command::payload_bytes).sum();
-        self.writes.update(|writes| writes + u64::from(is_write));
-        let is_bulk = is_write && self.store().is_being_filled(&keyspace, &key);
-        let has_client = || !self.parted.is_cancelled();
-        let persistence = Persistence { has_client: Some(&has_client), ..persistence };
-        let result =
-            self.store().execute_persistently(&caller, &keyspace, key, commands, start_by, persistence).await;
-        let durable = match &result {
-            Ok(executed) => {
-                if is_bulk {
-                    // The commands behind it have waited for backpressure, which is no failure.
-                    self.waits.restart();
-                } else {
-                    self.waits.record_success(started, bytes);
-                }
-                is_write.then_some(executed.durable)
-            }
-            Err(error) if error.is_unknown() => Some(0),
-            Err(_) => {
-                self.writes.update(|writes| writes - u64::from(is_write));
-                None
-            }
-        };
-        self.durable.set(self.durable.get().into_iter().chain(durable).min());
-        Ok(result?.replies)
-    }
-
-    /// Executes one checked command.
-    pub(crate) async fn execute_one(
-        &self,
-        key: &Key,
-        command: Command,
-        start_by: Instant,
-    ) -> Result<Reply, StoreError> {
-        self.execute(key.clone(), vec![command], start_by).await?.pop().ok_or_else(unexpected_reply)
     }
 
     /// Runs a command on the whole keyspace. Once it has started, only its single requests have time limits.

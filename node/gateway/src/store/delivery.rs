@@ -1,10 +1,11 @@
 //! The properties of a request that decide its time limits, its repetitions and its errors.
 
+use super::first_attempt::RequestStart;
 use super::{Keyspace, Persistence, StoreError};
 use crate::auth::Caller;
 use anser_model::Key;
 use anser_model::types::operation::Command;
-use anser_proto::drivers::retry::{OpError, RetryDriver, RetryKind};
+use anser_proto::drivers::retry::{Attempt, OpError, RetryDriver, RetryKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -31,6 +32,8 @@ pub(super) struct StoreDelivery<'a> {
     pub kept_by: Option<&'a Key>,
     /// Whether the request is a step of a transaction that only moves data between keys.
     pub is_move: bool,
+    /// The result of a first attempt that was [sent at once](super::first_attempt).
+    pub failed: Option<Box<(RequestStart, Attempt)>>,
 }
 
 impl<'a> StoreDelivery<'a> {
@@ -67,6 +70,7 @@ impl<'a> StoreDelivery<'a> {
             persistence: None,
             kept_by: None,
             is_move: false,
+            failed: None,
         }
     }
 

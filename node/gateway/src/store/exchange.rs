@@ -14,11 +14,12 @@ use anser_proto::objection::Objection;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
 use foldhash::HashMap;
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::MissedTickBehavior;
 
@@ -28,21 +29,53 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 const GRACE_MS: u64 = 250;
 
 /// A request that awaits its reply.
-struct AwaitedReply {
+struct Call {
     /// The only node that may reply. Another one may still answer a request of this node's previous process.
     to: NodeId,
     deadline: Tick,
-    /// Set when the call ends: the reply, or `None` if there was none.
-    result: Cell<Option<Option<Body>>>,
-    waker: Cell<Option<Waker>>,
+    slot: ReplySlot,
     /// Set if the request is a write that nobody awaits any more. It is dropped with the call.
-    abandonment: Cell<Option<Abandonment>>,
+    abandonment: Option<Abandonment>,
 }
 
-impl AwaitedReply {
-    fn end(&self, reply: Option<Body>) {
-        self.result.set(Some(reply));
-        if let Some(waker) = self.waker.take() {
+/// The ends of some calls, for the task that awaits them. It holds at most one for each of its slots.
+#[derive(Default)]
+pub(crate) struct ReplyInbox(Rc<InboxState>);
+
+#[derive(Default)]
+struct InboxState {
+    /// The index of each call's slot, with its reply, or `None` if there was none.
+    ended: RefCell<VecDeque<(usize, Option<Body>)>>,
+    waker: Cell<Option<Waker>>,
+}
+
+/// The place of one call's reply.
+pub(crate) struct ReplySlot {
+    inbox: Rc<InboxState>,
+    index: usize,
+}
+
+impl ReplyInbox {
+    pub(crate) fn slot(&self, index: usize) -> ReplySlot {
+        ReplySlot { inbox: Rc::clone(&self.0), index }
+    }
+
+    /// The index and the reply of a call that has ended. After `None`, the next such call wakes `cx`.
+    pub(crate) fn poll(&self, cx: &Context<'_>) -> Option<(usize, Option<Body>)> {
+        let ended = self.0.ended.borrow_mut().pop_front();
+        if ended.is_none() {
+            let known = self.0.waker.take().filter(|waker| waker.will_wake(cx.waker()));
+            self.0.waker.set(Some(known.unwrap_or_else(|| cx.waker().clone())));
+        }
+        ended
+    }
+}
+
+impl Call {
+    fn end(self, reply: Option<Body>) {
+        let ReplySlot { inbox, index } = self.slot;
+        inbox.ended.borrow_mut().push_back((index, reply));
+        if let Some(waker) = inbox.waker.take() {
             waker.wake();
         }
     }
@@ -59,7 +92,7 @@ pub(super) struct Exchange {
     address: Address,
     next_seq: Cell<u64>,
     unsent: RefCell<Vec<Envelope>>,
-    calls: RefCell<HashMap<u64, Rc<AwaitedReply>>>,
+    calls: RefCell<HashMap<u64, Call>>,
 }
 
 impl Exchange {
@@ -105,36 +138,28 @@ impl Exchange {
 
     /// Keeps the result of `abandon` until the request with this sequence number ends, if it is in flight.
     pub(super) fn abandon_call(&self, seq: u64, abandon: impl FnOnce() -> Abandonment) {
-        if let Some(call) = self.calls.borrow().get(&seq) {
-            call.abandonment.set(Some(abandon()));
+        if let Some(call) = self.calls.borrow_mut().get_mut(&seq) {
+            call.abandonment = Some(abandon());
         }
     }
 
     /// Sends a request, and returns its future reply; `None` if there is none by its deadline. Dropping the
     /// future does not cancel the request.
     pub(super) fn call(&self, request: Envelope) -> impl Future<Output = Option<Body>> + use<> {
-        let call = Rc::new(AwaitedReply {
-            to: request.to.node,
-            deadline: request.deadline,
-            result: Cell::new(None),
-            waker: Cell::new(None),
-            abandonment: Cell::new(None),
-        });
-        self.calls.borrow_mut().insert(request.op.seq, Rc::clone(&call));
+        let inbox = ReplyInbox::default();
+        self.send_to_slot(request, inbox.slot(0));
+        poll_fn(move |cx| inbox.poll(cx).map_or(Poll::Pending, |(_, reply)| Poll::Ready(reply)))
+    }
+
+    /// Like [`Exchange::call`], for a reply that arrives in `slot`.
+    pub(super) fn send_to_slot(&self, request: Envelope, slot: ReplySlot) {
+        let call = Call { to: request.to.node, deadline: request.deadline, slot, abandonment: None };
+        self.calls.borrow_mut().insert(request.op.seq, call);
         let mut unsent = self.unsent.borrow_mut();
         if unsent.is_empty() {
             self.mailbox.wake.notify_one();
         }
         unsent.push(request);
-        poll_fn(move |context| {
-            call.result.take().map_or_else(
-                || {
-                    call.waker.set(Some(context.waker().clone()));
-                    Poll::Pending
-                },
-                Poll::Ready,
-            )
-        })
     }
 
     async fn run(self: Rc<Exchange>) {

@@ -38,6 +38,7 @@ pub(crate) struct FakeNode {
     /// The time that each reply takes.
     pub delay: Cell<Duration>,
     pub is_serving: Cell<bool>,
+    pub cluster_version: Cell<Version>,
     /// Whether replies wait for [`FakeNode::release`].
     pub is_holding: Cell<bool>,
     held: RefCell<Vec<Envelope>>,
@@ -164,7 +165,7 @@ impl GatewayHost for FakeSession {
     }
 
     fn cluster_version(&self) -> Version {
-        Version::NEWEST
+        self.node.cluster_version.get()
     }
 
     fn tick(&self) -> Tick {
@@ -254,6 +255,7 @@ pub(crate) fn run_with(
             unanswered: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),
+            cluster_version: Cell::new(Version::NEWEST),
             is_holding: Cell::new(false),
             held: RefCell::default(),
             started: Instant::now(),

@@ -29,13 +29,19 @@ impl Identities {
 
     /// The identity of a new request.
     pub(super) fn issue(&self, wall_ms: impl Fn() -> u64) -> (RequestId, Hlc) {
+        self.issue_after(wall_ms(), wall_ms)
+    }
+
+    /// Like [`Identities::issue`], given a recent time. It reads the clock only if that time is in doubt.
+    pub(super) fn issue_after(&self, recent_ms: u64, wall_ms: impl Fn() -> u64) -> (RequestId, Hlc) {
         // A round is repeated only if another thread has made progress.
         loop {
             let last = Hlc(self.last.load(SeqCst));
-            // The time is read after `last`. An older time could look like a correction of the clock.
-            let now_ms = wall_ms();
             // A timestamp that is further ahead comes from a wall clock that has since been corrected.
-            let is_plausible = last.ms() <= now_ms.saturating_add(AHEAD_MS_MAX);
+            let is_plausible_at = |now_ms: u64| last.ms() <= now_ms.saturating_add(AHEAD_MS_MAX);
+            // Only a time that is read after `last` can show that. An older one could look the same.
+            let now_ms = if is_plausible_at(recent_ms) { recent_ms } else { wall_ms() };
+            let is_plausible = is_plausible_at(now_ms);
             let issued = if is_plausible { last.tick(now_ms) } else { Hlc::default().tick(now_ms) };
             // Each round draws a new number, so that numbers and timestamps have the same order.
             let seq = self.seq.fetch_add(1, SeqCst) + 1;

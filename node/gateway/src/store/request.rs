@@ -9,6 +9,7 @@
 
 use super::confirmations::{ConfirmingDriver, slow_reply_time};
 use super::delivery::StoreDelivery;
+use super::first_attempt::RequestStart;
 use super::large_reads::KeyReads;
 use super::{Store, StoreError};
 use crate::cause::Cause;
@@ -17,7 +18,7 @@ use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::drivers::retry::{Attempt, RetryRoute, RetryStep};
-use anser_proto::{Body, Role, Tick};
+use anser_proto::{Body, Envelope, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -30,17 +31,21 @@ impl Store {
     /// Runs a request. `request` builds an attempt from the request ID, the timestamp and the `retry` flag.
     pub(super) async fn run(
         &self,
-        delivery: StoreDelivery<'_>,
+        mut delivery: StoreDelivery<'_>,
         request: impl Fn(RequestId, Hlc, bool) -> ClientRequest,
     ) -> Result<Outcome, StoreError> {
         let StoreDelivery { keyspace, is_write, .. } = delivery;
         let mut admitted = self.admit_if_needed(&delivery).await?;
         let node = &self.0.exchange.node;
         let identities = &self.node_wide().identities;
-        let started = node.tick();
+        let entered = node.tick();
+        let (start, mut first_failure) = delivery.failed.take().map(|failed| *failed).unzip();
+        let RequestStart { mut rid, mut issued, at: started } = start.unwrap_or_else(|| {
+            let (rid, issued) = identities.issue(|| node.wall_ms());
+            RequestStart { rid, issued, at: entered }
+        });
         let timeout = delivery.timeout_or(self.config().request_timeout);
-        let persistence_time = delivery.persistence_time();
-        let (mut rid, mut issued) = identities.issue(|| node.wall_ms());
+        let persistence_time = Duration::from_micros(entered.since_us(started)) + delivery.persistence_time();
         let driver = &mut ConfirmingDriver::new(self, &delivery, timeout, RetryRoute::unmeasured(1));
         let mut now = started;
         let mut has_timed_out = false;
@@ -64,9 +69,13 @@ impl Store {
                 }
                 RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
-                    let request = driver.extended(request(rid, issued, retry));
-                    let attempt = self.attempt(&delivery, request, deadline).await;
-                    let attempt = attempt.map_err(|error| delivery.refusal(error, retry))?;
+                    let attempt = if let Some(failure) = first_failure.take() {
+                        failure
+                    } else {
+                        let request = driver.extended(request(rid, issued, retry));
+                        let attempt = self.attempt(&delivery, request, deadline).await;
+                        attempt.map_err(|error| delivery.refusal(error, retry))?
+                    };
                     if let Some(outcome) = driver.record(attempt) {
                         return Ok(outcome);
                     }
@@ -135,8 +144,7 @@ impl Store {
         bytes: usize,
         start_by: Instant,
     ) -> Result<SemaphorePermit<'_>, StoreError> {
-        let permits = (1 + bytes / BYTES_PER_PERMIT).min(self.config().requests_max);
-        let permits = u32::try_from(permits).unwrap_or(u32::MAX);
+        let permits = self.permits_for(bytes);
         let free = &self.node_wide().admission.free;
         if let Ok(admitted) = free.try_acquire_many(permits) {
             return Ok(admitted);
@@ -144,6 +152,12 @@ impl Store {
         let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
         let admitted = Box::pin(self.wait_to_start(start_by, free.acquire_many(permits)));
         admitted.await?.map_err(|_closed| StoreError::WaitedTooLong)
+    }
+
+    /// The part of the gateway's share that a request of this size takes.
+    pub(super) fn permits_for(&self, bytes: usize) -> u32 {
+        let permits = (1 + bytes / BYTES_PER_PERMIT).min(self.config().requests_max);
+        u32::try_from(permits).unwrap_or(u32::MAX)
     }
 
     /// Waits, in order of arrival, until the large reads in flight leave room for one more.
@@ -178,37 +192,43 @@ impl Store {
         request: ClientRequest,
         deadline: Tick,
     ) -> Result<Attempt, StoreError> {
+        let reply = self.0.exchange.call(self.authorized(delivery, request, deadline)?);
+        Ok(self.read_reply(reply.await))
+    }
+
+    /// The envelope of an attempt, if its client may send it.
+    pub(super) fn authorized(
+        &self,
+        delivery: &StoreDelivery<'_>,
+        request: ClientRequest,
+        deadline: Tick,
+    ) -> Result<Envelope, StoreError> {
         let StoreDelivery { caller, keyspace, is_write, .. } = *delivery;
-        let reply = {
-            let envelope = self.0.exchange.envelope(Role::Coordinator, deadline, Body::Client(request));
-            self.check_login(caller)?;
-            let catalogue = self.catalogue();
-            let record = catalogue.record()?;
-            if let Err(denial) =
-                access::authorize_locally(Sender::Client(caller.name()), &envelope, Some(record))
-            {
-                let needed = if is_write { Permission::Write } else { Permission::Read };
-                return Err(self.deny(denial, caller, &keyspace.name, needed));
-            }
-            // A new keyspace of the same name may have the other mode, with other rules for retries.
-            if record.keyspace_by_id(keyspace.id).is_none() {
-                return Err(StoreError::Refused(
-                    Cause::UnknownKeyspace,
-                    format!("keyspace {} was dropped", keyspace.name),
-                ));
-            }
-            self.0.exchange.call(envelope)
-        };
-        let (attempt, clock) = reply.await.map_or((Attempt::TIMED_OUT, None), Attempt::of_reply);
+        let envelope = self.0.exchange.envelope(Role::Coordinator, deadline, Body::Client(request));
+        self.check_login(caller)?;
+        let catalogue = self.catalogue();
+        let record = catalogue.record()?;
+        if let Err(denial) = access::authorize_locally(Sender::Client(caller.name()), &envelope, Some(record))
+        {
+            let needed = if is_write { Permission::Write } else { Permission::Read };
+            return Err(self.deny(denial, caller, &keyspace.name, needed));
+        }
+        // A new keyspace of the same name may have the other mode, with other rules for retries.
+        if record.keyspace_by_id(keyspace.id).is_none() {
+            let why = format!("keyspace {} was dropped", keyspace.name);
+            return Err(StoreError::Refused(Cause::UnknownKeyspace, why));
+        }
+        Ok(envelope)
+    }
+
+    /// Interprets the reply to an attempt, which is `None` after a timeout.
+    pub(super) fn read_reply(&self, reply: Option<Body>) -> Attempt {
+        let (attempt, clock) = reply.map_or((Attempt::TIMED_OUT, None), Attempt::of_reply);
         if let Some(clock) = clock {
             self.node_wide().identities.follow(clock);
         }
         // The gateway learns of a new keyspace just before the coordinator does.
-        Ok(if matches!(attempt, Attempt::Denied(Failure::UnknownKeyspace)) {
-            Attempt::NotReady
-        } else {
-            attempt
-        })
+        if matches!(attempt, Attempt::Denied(Failure::UnknownKeyspace)) { Attempt::NotReady } else { attempt }
     }
 }
 

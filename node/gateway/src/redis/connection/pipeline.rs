@@ -5,6 +5,7 @@
 //! Consecutive `PUBLISH` commands form one barrier.
 
 mod publications;
+mod requests;
 
 use super::failed_reads::FailedReads;
 use super::group::{self, RequestSizes};
@@ -17,12 +18,13 @@ use super::work::{self, Form, Origin, Work};
 use crate::redis::outcome;
 use crate::redis::session::{Session, protected_keys, unexpected_reply};
 use crate::redis::transaction::{self, ScriptCall};
-use crate::store::StoreError;
+use crate::store::{BatchTime, StoreError};
 use anser_model::Key;
 use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
 use anser_resp::{Action, Combine, Frame, Render};
 use foldhash::HashSet;
 use publications::Publications;
+use requests::{CommandGroup, SentRequests};
 use std::rc::Rc;
 use std::task::Context;
 use tokio::time::Instant;
@@ -43,29 +45,10 @@ const SCRIPT_WEIGHT: usize = 16;
 const PART_RETRIES_MAX: u8 = 4;
 
 enum Finished {
-    /// Has copies of the commands only if they may have to run again.
-    Request {
-        key: Key,
-        origins: Vec<Origin>,
-        copies: Vec<Command>,
-        result: Result<Vec<Reply>, StoreError>,
-    },
-    Script {
-        key: Key,
-        ticket: ReplyNumber,
-        bytes: usize,
-        frame: Frame,
-    },
-    Publications {
-        tickets: Vec<ReplyNumber>,
-        bytes: usize,
-        frames: Vec<Frame>,
-    },
-    Barrier {
-        ticket: ReplyNumber,
-        bytes: usize,
-        frame: Frame,
-    },
+    Request { group: CommandGroup, result: Result<Vec<Reply>, StoreError> },
+    Script { key: Key, ticket: ReplyNumber, bytes: usize, frame: Frame },
+    Publications { tickets: Vec<ReplyNumber>, bytes: usize, frames: Vec<Frame> },
+    Barrier { ticket: ReplyNumber, bytes: usize, frame: Frame },
 }
 
 pub(super) struct Pipeline {
@@ -75,6 +58,7 @@ pub(super) struct Pipeline {
     open_reads: OpenReads,
     lanes: Lanes<Work>,
     window: PipelineWindow,
+    sent: SentRequests,
     tasks: Tasks<Finished>,
     is_at_barrier: bool,
     /// Whether a command waits outside the pipeline, such as a block. It may write any key.
@@ -97,6 +81,7 @@ impl Pipeline {
             open_reads: OpenReads::default(),
             lanes: Lanes::new(Work::position),
             window: PipelineWindow::new(),
+            sent: SentRequests::default(),
             tasks: Tasks::new(),
             is_at_barrier: false,
             is_followed: false,
@@ -130,6 +115,7 @@ impl Pipeline {
     /// Drops the unfinished commands, which all get `error`.
     pub(super) fn give_up(&mut self, error: &Frame) {
         self.halt();
+        self.sent = SentRequests::default();
         self.tasks = Tasks::new();
         self.replies.fill_unfinished(error, self.session.protocol());
     }
@@ -137,7 +123,7 @@ impl Pipeline {
     /// Whether no further reply will become due.
     pub(super) fn has_finished(&self) -> bool {
         // After a halt, the commands that have not started never get their replies.
-        self.replies.is_empty() || (self.is_halted && self.tasks.is_empty())
+        self.replies.is_empty() || (self.is_halted && self.is_nothing_running())
     }
 
     /// Whether another command may be added.
@@ -255,20 +241,20 @@ impl Pipeline {
             self.start_publications(publications);
             return true;
         }
-        let mut has_started = false;
+        let mut time = None;
         // Replies leave in order, so one slow key holds back all later ones, and starting more would only add
         // to them. If nothing runs, one request starts anyway: the held replies may wait for it.
         while self.lanes.has_ready()
             && self.window.available() > 0
-            && (self.replies.bytes() < HELD_BYTES_MAX || self.tasks.is_empty())
+            && (self.replies.bytes() < HELD_BYTES_MAX || self.is_nothing_running())
         {
-            self.start_request();
-            has_started = true;
+            let time = time.get_or_insert_with(|| self.session.store().batch_time());
+            self.start_request(time);
         }
-        has_started
+        time.is_some()
     }
 
-    fn start_request(&mut self) {
+    fn start_request(&mut self, time: &BatchTime) {
         let Some((key, queue)) = self.lanes.start() else { return };
         if queue.front().is_some_and(|work| self.open_reads.holds_back(&key, work)) {
             return self.open_reads.park(key);
@@ -320,25 +306,22 @@ impl Pipeline {
         let Some(oldest) = origins.first() else { return self.lanes.finish(key) };
         let start_by = session.waits.start_by(oldest.arrival);
         self.window.start(commands.len());
-        let copies = if commands.len() > 1 || oldest.retries > 0 { commands.clone() } else { Vec::new() };
-        self.tasks.push(async move {
-            let result = session.execute_in_order(key.clone(), commands, start_by).await;
-            Finished::Request { result, key, origins, copies }
-        });
+        self.send(CommandGroup { key, commands, origins }, start_by, time);
     }
 
     /// Records the results of finished work. Returns the size of its requests' replies, if there was any.
     pub(super) fn collect(&mut self, cx: &mut Context<'_>) -> Option<usize> {
         let mut has_finished = false;
         let mut collected_bytes = 0;
+        let mut now = None;
         // The connection reports its memory and yields only between passes, so one pass must be bounded.
         while collected_bytes < COLLECTED_BYTES_MAX
-            && let Some(finished) = self.tasks.poll(cx)
+            && let Some(finished) = self.poll_finished(cx, &mut now)
         {
             has_finished = true;
             let (ticket, bytes, frame) = match finished {
-                Finished::Request { key, origins, copies, result } => {
-                    self.finish_request(key, origins, copies, result, &mut collected_bytes);
+                Finished::Request { group, result } => {
+                    self.finish_request(group, result, &mut collected_bytes);
                     continue;
                 }
                 Finished::Script { key, ticket, bytes, frame } => {
@@ -390,9 +373,7 @@ impl Pipeline {
     /// `collected_bytes` is the size of the replies that the connection has not reported yet.
     fn finish_request(
         &mut self,
-        key: Key,
-        mut origins: Vec<Origin>,
-        copies: Vec<Command>,
+        CommandGroup { key, commands, mut origins }: CommandGroup,
         result: Result<Vec<Reply>, StoreError>,
         collected_bytes: &mut usize,
     ) {
@@ -414,7 +395,7 @@ impl Pipeline {
             Err(error) => self.grant_retry(&mut origins, error).unwrap_or(origins.len()),
         };
         if finished < origins.len() {
-            let repeated = copies.into_iter().skip(finished).zip(origins.drain(finished..));
+            let repeated = commands.into_iter().skip(finished).zip(origins.drain(finished..));
             self.lanes.put_back(&key, repeated.map(|(command, origin)| Work::Command(command, origin)));
         }
         let last_write = origins.iter().rposition(|origin| origin.is_write);

@@ -1,4 +1,4 @@
-//! The running requests of a connection, which its own task polls.
+//! The futures of a connection, which its own task polls.
 
 use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;

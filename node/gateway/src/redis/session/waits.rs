@@ -39,12 +39,23 @@ impl Waits {
 
     /// Records the success of a request with `bytes` of data.
     pub(crate) fn record_success(&self, started: Instant, bytes: usize) {
-        self.record_rounds(started, 1, bytes);
+        self.record_success_at(Instant::now(), started, bytes);
+    }
+
+    /// Like [`Waits::record_success`], at a time that the caller has just read.
+    pub(crate) fn record_success_at(&self, now: Instant, started: Instant, bytes: usize) {
+        // The other replies of a batch have nothing to add.
+        if now > self.restarted.get() {
+            self.record(now, started, 1, bytes);
+        }
     }
 
     /// Records the success of several rounds of requests in sequence, with `bytes` of data in all.
     pub(crate) fn record_rounds(&self, started: Instant, rounds: u32, bytes: usize) {
-        let now = Instant::now();
+        self.record(Instant::now(), started, rounds, bytes);
+    }
+
+    fn record(&self, now: Instant, started: Instant, rounds: u32, bytes: usize) {
         if now <= started + self.wait_max / PROMPT_PARTS * rounds + transfer_time(bytes) {
             self.restarted.set(now);
         }

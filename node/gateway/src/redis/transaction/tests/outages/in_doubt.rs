@@ -1,6 +1,7 @@
 //! Tests of commands whose outcome an outage leaves in doubt.
 
 use super::*;
+use anser_proto::Version;
 
 #[test]
 fn command_in_doubt_learns_its_result_after_an_outage() {
@@ -17,6 +18,22 @@ fn command_in_doubt_learns_its_result_after_an_outage() {
             assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(1), "{line}");
         });
     }
+}
+
+#[test]
+fn pop_that_began_before_an_upgrade_never_asks_for_a_kept_reply() {
+    run(async |worker, _, outage| {
+        worker.fake.batches.take();
+        worker.fake.cluster_version.set(Version::SIX);
+        outage.begin(Onset::LostReply, 1);
+        send(worker, "LPOP jobs\n").await;
+        sleep(Duration::from_secs(1)).await;
+        worker.fake.cluster_version.set(Version::NEWEST);
+        assert_eq!(worker.read().await, Frame::bulk("a"));
+        let is_kept = |attempt: &ClientRequest| matches!(attempt, ClientRequest::Execute(execute) if execute.request.keeping().is_some());
+        let attempts = worker.fake.batches.take().concat();
+        assert_eq!(Vec::from_iter(attempts.iter().map(is_kept)), [false; 2]);
+    });
 }
 
 #[test]

@@ -1,0 +1,175 @@
+//! Sends a connection's commands on one key, and records what its later commands must know about the result.
+
+use super::{Session, unexpected_reply};
+use crate::auth::Caller;
+use crate::redis::outcome;
+use crate::store::{
+    BatchTime, Executed, FirstAttempt, KeyCommands, Keyspace, Persistence, ReplySlot, StoreError,
+};
+use anser_model::Key;
+use anser_model::types::operation::{Command, Reply};
+use anser_proto::Body;
+use anser_proto::drivers::retry::Attempt;
+use tokio::time::Instant;
+
+type RequestResult = Result<Vec<Reply>, StoreError>;
+
+/// A request that the session has allowed to start.
+struct AllowedRequest {
+    caller: Caller,
+    keyspace: Keyspace,
+    started: Instant,
+    start_by: Instant,
+    bytes: usize,
+    is_write: bool,
+    /// Whether it writes to a collection that is being filled.
+    is_bulk: bool,
+}
+
+/// A request that was [sent at once](Session::send_at_once).
+pub(crate) struct SentRequest {
+    request: AllowedRequest,
+    first: FirstAttempt,
+}
+
+impl Session {
+    /// Executes checked commands as one request, unless it cannot start by `start_by`. Returns one reply per
+    /// command.
+    pub(crate) fn execute(
+        &self,
+        key: Key,
+        commands: Vec<Command>,
+        start_by: Instant,
+    ) -> impl Future<Output = RequestResult> {
+        self.execute_persistently(key, commands, start_by, Persistence::after(start_by))
+    }
+
+    /// Like [`Session::execute`], with other limits on the repetitions of a write in doubt.
+    pub(crate) async fn execute_persistently(
+        &self,
+        key: Key,
+        commands: Vec<Command>,
+        start_by: Instant,
+        persistence: Persistence<'_>,
+    ) -> RequestResult {
+        let request = self.allow(&key, &commands, start_by, Instant::now())?;
+        self.count_write(&request);
+        let AllowedRequest { caller, keyspace, .. } = &request;
+        let has_client = || !self.parted.is_cancelled();
+        let persistence = Persistence { has_client: Some(&has_client), ..persistence };
+        let result =
+            self.store().execute_persistently(caller, keyspace, key, commands, start_by, persistence).await;
+        self.record_result(&request, result, Instant::now())
+    }
+
+    /// Executes one checked command.
+    pub(crate) async fn execute_one(
+        &self,
+        key: &Key,
+        command: Command,
+        start_by: Instant,
+    ) -> Result<Reply, StoreError> {
+        self.execute(key.clone(), vec![command], start_by).await?.pop().ok_or_else(unexpected_reply)
+    }
+
+    /// Starts [`Session::execute_in_order`] without a future, if nothing has to be awaited first. The caller
+    /// passes the reply that arrives in `slot` to [`Session::conclude`].
+    pub(crate) fn send_at_once(
+        &self,
+        key: &Key,
+        commands: &[Command],
+        start_by: Instant,
+        time: &BatchTime,
+        slot: ReplySlot,
+    ) -> Option<SentRequest> {
+        let request = self.allow(key, commands, start_by, time.instant).ok()?;
+        if request.is_write && self.store().may_have_abandoned_writes() {
+            return None;
+        }
+        let first = self.store().send_at_once(request.of(key, commands), time, slot)?;
+        self.count_write(&request);
+        Some(SentRequest { request, first })
+    }
+
+    /// The result of a sent request of `count` commands, or else the failure for [`Session::resume`].
+    pub(crate) fn conclude(
+        &self,
+        sent: &SentRequest,
+        reply: Option<Body>,
+        count: usize,
+        now: Instant,
+    ) -> Result<RequestResult, Box<Attempt>> {
+        let result = self.store().read_first_reply(reply, count)?;
+        Ok(self.record_result(&sent.request, result, now))
+    }
+
+    /// Continues a sent request after the failure of its first attempt.
+    pub(crate) async fn resume(
+        &self,
+        SentRequest { request, first }: SentRequest,
+        failure: Attempt,
+        key: &Key,
+        commands: &[Command],
+    ) -> RequestResult {
+        let result = self.store().resume(request.of(key, commands), &first, failure).await;
+        self.record_result(&request, result, Instant::now())
+    }
+
+    fn allow(
+        &self,
+        key: &Key,
+        commands: &[Command],
+        start_by: Instant,
+        started: Instant,
+    ) -> Result<AllowedRequest, StoreError> {
+        if started >= start_by {
+            return Err(StoreError::WaitedTooLong);
+        }
+        let returns_data = |command: &Command| command.is_read() || command.hands_over_data();
+        if self.is_backlogged.get() && commands.iter().any(returns_data) {
+            return Err(outcome::unread_replies());
+        }
+        let caller = self.caller()?;
+        let keyspace = self.keyspace()?;
+        let is_write = !commands.iter().all(Command::is_read);
+        let bytes = commands.iter().map(Command::payload_bytes).sum();
+        let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
+        Ok(AllowedRequest { caller, keyspace, started, start_by, bytes, is_write, is_bulk })
+    }
+
+    fn count_write(&self, request: &AllowedRequest) {
+        self.writes.update(|writes| writes + u64::from(request.is_write));
+    }
+
+    fn record_result(
+        &self,
+        request: &AllowedRequest,
+        result: Result<Executed, StoreError>,
+        now: Instant,
+    ) -> RequestResult {
+        let durable = match &result {
+            Ok(executed) => {
+                if request.is_bulk {
+                    // The commands behind it have waited for backpressure, which is no failure.
+                    self.waits.restart();
+                } else {
+                    self.waits.record_success_at(now, request.started, request.bytes);
+                }
+                request.is_write.then_some(executed.durable)
+            }
+            Err(error) if error.is_unknown() => Some(0),
+            Err(_) => {
+                self.writes.update(|writes| writes - u64::from(request.is_write));
+                None
+            }
+        };
+        self.durable.set(self.durable.get().into_iter().chain(durable).min());
+        Ok(result?.replies)
+    }
+}
+
+impl AllowedRequest {
+    fn of<'a>(&'a self, key: &'a Key, commands: &'a [Command]) -> KeyCommands<'a> {
+        KeyCommands { caller: &self.caller, keyspace: &self.keyspace, key, commands, start_by: self.start_by }
+    }
+}
