@@ -76,6 +76,10 @@ impl FallbackNodes {
         is_up: impl Fn(&NodeId) -> bool,
     ) -> (Vec<NodeId>, bool) {
         let mut assigned: Vec<NodeId> = Vec::new();
+        // Nearly always, which is cheaper to tell than the nodes that are lacking.
+        if self.meet(need, &expected) {
+            return (assigned, true);
+        }
         loop {
             let may_come = |node: &NodeId| expected(node) || assigned.contains(node);
             let lacking = need.lacking(|replica| self.counts(replica, may_come));

@@ -34,7 +34,7 @@ use anser_proto::replace::EXPIRES_NEVER;
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Refusal, Tick};
 use mint::{MintStep, Minting};
-use minters::{MintOrder, MintRequest, Minters};
+use minters::{MintOrder, MintRequest, Minters, may_mint};
 
 /// A put in flight.
 #[derive(Debug)]
@@ -84,7 +84,11 @@ impl<M: Minters> PutOperation<M> {
             let unavailable = cx.view.unavailable(put.write.plan());
             return (put, Progress::Failed(unavailable));
         }
-        put.minting.reroute(put.mint_order(cx.view), cx.now.tick);
+        let favourite = put.minters.favourite(cx.view);
+        match favourite.filter(|node| may_mint(cx.view, put.write.plan(), node)) {
+            Some(first) => put.minting.begin_with(first),
+            None => put.minting.reroute(put.mint_order(cx.view), cx.now.tick),
+        }
         let progress = put.advance(cx);
         (put, progress)
     }
@@ -242,6 +246,9 @@ impl<M: Minters> PutOperation<M> {
         // Another minter could not answer in time, and the outcome is already *unknown*.
         if self.minting.may_have_minted() && self.answer_by.since_us(cx.now.tick) < MARGIN_US_MAX {
             return Progress::Wait;
+        }
+        if self.minting.needs_order() {
+            self.minting.complete_order(self.mint_order(cx.view));
         }
         match self.minting.next(|node| cx.view.is_dead(node)) {
             MintStep::Wait => Progress::Wait,

@@ -52,6 +52,8 @@ pub(crate) struct Minting {
     /// The replicas, followed by `fallbacks` fallback nodes.
     order: Vec<NodeId>,
     fallbacks: usize,
+    /// Whether `order` has only its first node so far. Most puts need no other.
+    is_order_partial: bool,
     /// Index in `order` of the next node to ask.
     next: usize,
     attempts: Vec<MintAttempt>,
@@ -74,6 +76,7 @@ impl Minting {
         Minting {
             order,
             fallbacks: 0,
+            is_order_partial: false,
             next: 0,
             attempts: Vec::new(),
             patience_us: (left_us / MINT_PATIENCE_PARTS).max(MINT_PATIENCE_MS_MIN * 1000),
@@ -84,6 +87,33 @@ impl Minting {
             is_final: false,
             failure: None,
         }
+    }
+
+    /// Begins with the first node of an order that [`Minting::complete_order`] will supply.
+    pub fn begin_with(&mut self, first: NodeId) {
+        self.order = alloc::vec![first];
+        self.is_order_partial = true;
+    }
+
+    /// Whether the next action depends on the nodes after the first.
+    pub fn needs_order(&self) -> bool {
+        self.is_order_partial && !self.attempts.is_empty()
+    }
+
+    pub fn complete_order(&mut self, order: MintOrder) {
+        // The first node has died meanwhile, so the order does not have it.
+        if order.replicas.first() != self.order.first() {
+            self.next = 0;
+        }
+        self.set_order(order);
+    }
+
+    fn set_order(&mut self, MintOrder { replicas, fallbacks }: MintOrder) {
+        self.order = replicas;
+        self.fallbacks = fallbacks.len();
+        self.order.extend(fallbacks);
+        self.is_order_partial = false;
+        self.next = self.next.min(self.order.len());
     }
 
     /// Decides the next action, after an attempt has failed or has been silent for too long.
@@ -182,11 +212,8 @@ impl Minting {
     }
 
     /// Replaces the order after a ring change, and ends any backoff.
-    pub fn reroute(&mut self, MintOrder { replicas, fallbacks }: MintOrder, now: Tick) {
-        self.order = replicas;
-        self.fallbacks = fallbacks.len();
-        self.order.extend(fallbacks);
-        self.next = self.next.min(self.order.len());
+    pub fn reroute(&mut self, order: MintOrder, now: Tick) {
+        self.set_order(order);
         if self.again_at.is_some() {
             self.again_at = Some(now);
         }
@@ -263,6 +290,20 @@ mod tests {
             minting.asked(node, Attempt(attempt), Tick(0));
         }
         assert_eq!((usize::from(attempt), minting.may_have_minted()), (MINT_ATTEMPTS_MAX, true));
+    }
+
+    #[test]
+    fn completed_order_continues_with_the_second_node_whether_or_not_the_first_is_alive() {
+        for replicas in [vec![A, B], vec![B]] {
+            let mut minting = Minting::new(Vec::new(), 0);
+            minting.begin_with(A);
+            assert!(!minting.needs_order());
+            assert_eq!(minting.next(alive), MintStep::Ask(A));
+            minting.asked(A, Attempt(1), Tick(0));
+            assert!(minting.needs_order());
+            minting.complete_order(MintOrder { replicas, fallbacks: Vec::new() });
+            assert_eq!((minting.next(alive), minting.needs_order()), (MintStep::Ask(B), false));
+        }
     }
 
     #[test]

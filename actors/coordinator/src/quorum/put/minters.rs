@@ -1,7 +1,7 @@
 //! The choice of the nodes that may mint a put, which its caller supplies.
 
 use crate::quorum::operation::Cx;
-use crate::quorum::route::{FallbackNode, Plan};
+use crate::quorum::route::{FallbackNode, Plan, RoutedReplica};
 use crate::quorum::view::{RequestHeader, View};
 use crate::quorum::write::QuorumWrite;
 use alloc::boxed::Box;
@@ -15,6 +15,11 @@ use anser_proto::replicate::{KeyLocation, ReplicaRequest};
 pub(crate) trait Minters: core::fmt::Debug + Send {
     /// The nodes that may mint the request `rid`. It is called again when the key's replicas change.
     fn order(&self, write: &QuorumWrite, rid: RequestId, view: &View) -> MintOrder;
+
+    /// The node that leads the order if it [may mint](may_mint). The order is then built only if that fails.
+    fn favourite(&self, _view: &View) -> Option<NodeId> {
+        None
+    }
 
     /// The sender of the put, or `None` if this coordinator has made it for a command. Nobody retries such
     /// a put, or needs a context for it.
@@ -93,6 +98,21 @@ pub(crate) fn any_replica(view: &View, plan: &Plan, rid: RequestId, is_sloppy: b
     ranked_replicas(view, plan, is_sloppy, |node| (view.peer_state(node), !plan.is_local(node), rank(node)))
 }
 
+/// Whether a node is a live replica that may mint at the plan's level.
+pub(crate) fn may_mint(view: &View, plan: &Plan, node: &NodeId) -> bool {
+    let is_eligible =
+        |replica: &RoutedReplica| !replica.is_incoming && (replica.local || !is_near_only(plan));
+    plan.replicas.iter().any(|replica| replica.node == *node && is_eligible(replica)) && !view.is_dead(node)
+}
+
+/// A coordinator in another data centre would apply a local level to its own replicas.
+fn is_near_only(plan: &Plan) -> bool {
+    match plan.level {
+        Level::LocalOne | Level::LocalQuorum => true,
+        Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum => false,
+    }
+}
+
 /// The live replicas, lowest `rank` first; and the fallback nodes, this node first.
 pub(crate) fn ranked_replicas<R: Ord>(
     view: &View,
@@ -100,15 +120,9 @@ pub(crate) fn ranked_replicas<R: Ord>(
     is_sloppy: bool,
     rank: impl Fn(&NodeId) -> R,
 ) -> MintOrder {
-    // A coordinator in another data centre would apply a local level to its own replicas.
-    let near_only = match plan.level {
-        Level::LocalOne | Level::LocalQuorum => true,
-        Level::Count(_) | Level::Quorum | Level::All | Level::EachQuorum => false,
-    };
-    let replicas =
-        plan.replicas.iter().filter(|replica| !replica.is_incoming && (replica.local || !near_only));
-    let mut order: Vec<NodeId> =
-        replicas.map(|replica| replica.node).filter(|node| !view.is_dead(node)).collect();
+    let near_only = is_near_only(plan);
+    let replicas = plan.current_replicas().filter(|node| may_mint(view, plan, node));
+    let mut order: Vec<NodeId> = replicas.copied().collect();
     order.sort_unstable_by_key(rank);
     let is_near =
         |fallback: &&FallbackNode| !near_only || fallback.replicas.iter().any(|near| plan.is_local(near));
@@ -122,7 +136,6 @@ pub(crate) fn ranked_replicas<R: Ord>(
 mod tests {
     use super::*;
     use crate::config::Config;
-    use crate::quorum::route::RoutedReplica;
     use anser_model::ring::DcName;
 
     #[test]

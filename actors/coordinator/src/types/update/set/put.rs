@@ -74,6 +74,13 @@ impl Minters for SetMinters {
         }
     }
 
+    fn favourite(&self, view: &View) -> Option<NodeId> {
+        Some(match self.first {
+            FirstMinter::Local => view.config.me,
+            FirstMinter::Executor(executor) | FirstMinter::Remote { executor, .. } => executor,
+        })
+    }
+
     fn sender(&self) -> Option<PutSender> {
         None
     }
