@@ -12,7 +12,7 @@
 //! data, and whose commands must run together.
 
 use super::plan::{Item, ItemAnswer};
-use anser_model::types::operation::{Command, KeyCommand, Reply};
+use anser_model::types::operation::{Command, KeyCommand, ListCommand, Reply};
 use std::ops::Range;
 
 /// Whether the keys of a block wait for each other.
@@ -71,6 +71,8 @@ pub(super) struct WritePositions {
     first_addition: Option<usize>,
     last_addition: Option<usize>,
     last_write: Option<usize>,
+    /// Whether an addition may replace data.
+    has_overwrite: bool,
 }
 
 impl WritePositions {
@@ -85,6 +87,7 @@ impl WritePositions {
         } else if !changes_only_expiry(item) {
             self.first_addition.get_or_insert(position);
             self.last_addition = Some(position);
+            self.has_overwrite |= may_overwrite(item);
         }
     }
 }
@@ -120,8 +123,8 @@ impl WriteOrder {
         keys.map(place).collect()
     }
 
-    /// The phases from the first that may remove data, if another key must still gain data from then on. The
-    /// block may be moving that data. `phases` has the phase of each key.
+    /// The phases from the first that may remove or overwrite data, if another key must still gain data from
+    /// then on. The block may be moving that data. `phases` has the phase of each key.
     pub(super) fn exposed_phases<'a>(
         self,
         keys: impl Iterator<Item = KeyItems<'a>> + Clone,
@@ -131,7 +134,7 @@ impl WriteOrder {
             return None;
         }
         let keys = keys.zip(phases.iter().copied()).enumerate();
-        let removing = keys.clone().filter(|(_, (key, _))| key.may_remove());
+        let removing = keys.clone().filter(|(_, (key, _))| key.may_remove() || key.positions.has_overwrite);
         let (remover, (_, first)) = removing.min_by_key(|(_, (_, phase))| *phase)?;
         let mut others = keys.filter(|(position, _)| *position != remover);
         let is_exposed = others.any(|(_, (key, phase))| phase >= first && key.may_add());
@@ -174,6 +177,11 @@ fn changes_only_expiry(item: &Item) -> bool {
 fn is_removal(item: &Item) -> bool {
     let stores_nothing = matches!(item, Item::Command(_, command) if !command.stores_data());
     item.may_write() && stores_nothing && !changes_only_expiry(item)
+}
+
+fn may_overwrite(item: &Item) -> bool {
+    let Item::Command(_, command) = item else { return false };
+    !command.is_on_queue() || matches!(command, Command::List(ListCommand::Set { .. }))
 }
 
 /// Whether the reply of a removal shows that it has had no effect.

@@ -35,14 +35,6 @@ pub(in crate::redis::transaction) struct Progress {
     pub has_handed_over_data: bool,
 }
 
-/// The duties of a phase, see [`pledge`].
-#[derive(Clone, Copy)]
-struct PhaseTerms {
-    is_pledged: bool,
-    /// Whether its plans start even after one has found the reply full. They have their own room.
-    has_room: bool,
-}
-
 /// A share that has no answers yet, and the place for them.
 type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
 
@@ -97,12 +89,14 @@ impl Shares<'_> {
             let is_pledged = pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase));
             self.session.client.set_pledged(is_pledged);
             self.session.has_patient_block.set(is_pledged);
-            let terms =
-                PhaseTerms { is_pledged, has_room: is_pledged && phase != WritePhase::LeadingDeletes };
-            let flow = self.commit_phase(due, terms, progress, &mut deadline).await;
+            let flow = self.commit_phase(due, is_pledged, progress, &mut deadline).await;
             self.session.has_patient_block.set(false);
-            let must_stop = flow?.is_break();
+            let has_stopped = flow?.is_break();
             let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
+            // A full reply that has left out only reads must not separate an overwrite from its addition.
+            let has_all_writes =
+                results.clone().all(|((share, answers), _)| is_written(share, answers.as_ref()));
+            let must_stop = has_stopped && !(is_pledged && has_all_writes);
             let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
             has_removed |= is_pledged && results.clone().any(removed_data);
             if progress.parts.has_failed() || (must_stop && !has_removed) {
@@ -129,7 +123,7 @@ impl Shares<'_> {
     async fn commit_phase(
         &self,
         mut waiting: VecDeque<Pending<'_>>,
-        PhaseTerms { is_pledged, has_room }: PhaseTerms,
+        is_pledged: bool,
         progress: &mut Progress,
         deadline: &mut Deadline<'_>,
     ) -> Result<ControlFlow<()>, Frame> {
@@ -139,11 +133,13 @@ impl Shares<'_> {
         let mut free_weight = WEIGHT_MAX;
         let mut is_full = false;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
+        // A checked addition has its own room.
+        let has_room = |share: &Share| is_pledged && share.key_items().may_add();
         loop {
-            let starting = if (is_full && !has_room) || progress.parts.has_failed() {
+            let starting = if progress.parts.has_failed() {
                 Vec::new()
             } else {
-                take_next(&mut waiting, &mut postponed, free_weight)
+                take_next(&mut waiting, &mut postponed, free_weight, |share| !is_full || has_room(share))
             };
             let is_alone = running.is_empty() && starting.len() == 1;
             let weight: usize = starting.iter().map(|(share, _)| share.weight).sum();
@@ -248,12 +244,15 @@ struct Attempt {
     start_by: Instant,
 }
 
-/// Removes the shares that start next, given the `weight` that the running ones leave free.
+/// Removes the shares that start next, given the `weight` that the running ones leave free. It discards those
+/// on its way that may not start.
 fn take_next<'a>(
     waiting: &mut VecDeque<Pending<'a>>,
     postponed: &mut VecDeque<Pending<'a>>,
     mut weight: usize,
+    may_start: impl Fn(&Share) -> bool,
 ) -> Vec<Pending<'a>> {
+    postponed.retain(|(share, _)| may_start(share));
     // A postponed share needs all the room, so nothing starts until the running ones have ended.
     if !postponed.is_empty() {
         let is_idle = weight == WEIGHT_MAX;
@@ -261,8 +260,10 @@ fn take_next<'a>(
     }
     let mut taken = Vec::new();
     while let Some((share, place)) = waiting.pop_front_if(|(share, _)| share.weight <= weight) {
-        weight -= share.weight;
-        taken.push((share, place));
+        if may_start(share) {
+            weight -= share.weight;
+            taken.push((share, place));
+        }
     }
     taken
 }
@@ -291,6 +292,11 @@ impl Progress {
 
 fn removed_data((share, answers): (&Share, &Answers)) -> bool {
     answers.as_ref().is_ok_and(|answers| share.key_items().has_removed(answers.as_slice()))
+}
+
+/// Whether a share has made its writes, or has none.
+fn is_written(share: &Share, answers: Option<&Answers>) -> bool {
+    answers.is_some_and(Result::is_ok) || !share.items.iter().any(Item::may_write)
 }
 
 /// The refusal of a share that would have written.

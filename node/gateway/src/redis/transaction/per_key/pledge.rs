@@ -1,11 +1,11 @@
-//! The additions that a block owes once it has removed data from another key.
+//! The additions that a block must complete once it has removed or overwritten data in another key.
 //!
-//! Such a block may be moving jobs, and has then removed their only stored copy. Its phases are *pledged*
-//! from the first that may remove data to the last that may add data. Once one of them has removed data, the
-//! keys that only gain data are *owed*.
+//! Such a block may be moving jobs, and has then destroyed their only stored copy. Its phases are *pledged*
+//! from the first that may destroy data to the last that may add data. Once one of them has certainly removed
+//! data, the keys that only gain data are *owed*, and run even after the refusal of another key.
 //!
-//! Invariant (I-333): the removal starts only after the remaining additions have passed their [`check`]. From
-//! then on, no outage, full disk or full collection ends them while its client is connected.
+//! Invariant (I-333): the first pledged phase starts only after the remaining additions have passed their
+//! [`check`]. From then on, no outage, full disk or full collection ends them while its client is connected.
 
 mod check;
 

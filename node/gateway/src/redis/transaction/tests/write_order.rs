@@ -73,9 +73,9 @@ fn large_block_that_begins_with_deletes_runs_them_before_its_queues() {
 
 #[test]
 fn refused_write_withholds_the_queues_of_a_large_block() {
-    run(async |[mut client, ..], _| {
+    run_with_faults(refuse_late, async |[mut client, ..], _| {
         client.fake.delay.set(Duration::from_millis(10));
-        let Frame::Array(replies) = client.exec(large_block(request("SETRANGE c 20000000 x"))).await else {
+        let Frame::Array(replies) = client.exec(large_block(request("SET refused x"))).await else {
             panic!("the block has no single replies")
         };
         assert!(replies[..4].iter().all(|reply| is_error(reply, "ERR not run")), "{replies:?}");
@@ -86,24 +86,28 @@ fn refused_write_withholds_the_queues_of_a_large_block() {
 
 #[test]
 fn unknown_write_withholds_the_queues_of_a_large_block() {
-    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "c").then_some(Fault::LostReply);
-    run_with_faults(fault, async |[mut client, ..], _| {
-        let reply = client.exec(large_block(request("HSET c state queued"))).await;
-        assert!(is_error(&reply, "UNKNOWN"), "{reply:?}");
-        assert_eq!(client.run(COUNT_QUEUES).await, Frame::Integer(0));
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "c" && is_write(execute)).then_some(Fault::LostReply)
+    };
+    run_with_faults(fault, async |[mut client, mut other, ..], _| {
+        let block = large_block(request("HSET c state queued"));
+        assert!(timeout(Duration::from_secs(30), client.exec(block)).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(other.run("EXISTS a b c").await, Frame::Integer(3));
+        assert_eq!(other.run(COUNT_QUEUES).await, Frame::Integer(0));
     });
 }
 
 #[test]
 fn large_block_returns_a_replaced_value_although_another_key_fails() {
-    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "list").then_some(Fault::LostReply);
+    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "old").then_some(Fault::LostReply);
     run_with_faults(fault, async |[mut client, ..], _| {
         client.run("SET c element").await;
-        let Frame::Array(replies) = client.exec(large_block(request("SET c new GET"))).await else {
-            panic!("the block has no single replies")
-        };
-        assert!(is_error(&replies[0], "UNKNOWN"), "{:?}", replies[0]);
-        assert_eq!(replies.last(), Some(&Frame::bulk("element")));
+        let block = large_block(request("SET c new GET")).into_iter().chain([request("DEL old")]);
+        let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
+        assert_eq!(replies[6], Frame::bulk("element"));
+        assert!(is_error(&replies[7], "UNKNOWN"), "{:?}", replies[7]);
     });
 }
 

@@ -1,4 +1,4 @@
-//! Finds the failure that a block's remaining additions would meet, before the block removes data.
+//! Finds the failure that a block's remaining additions would meet, before the block destroys data.
 //!
 //! Each addition is sent to its key as a *trial*: a request that its last command undoes. A trial meets the
 //! same limits, outages and full disks as the real request.

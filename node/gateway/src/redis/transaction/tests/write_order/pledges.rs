@@ -1,4 +1,4 @@
-//! A large block that removes data before it adds the copy loses no job to a limit.
+//! A large block that removes or overwrites data before it adds the copy loses no job.
 
 use super::super::threads::{Fault, run, run_with_faults};
 use super::super::{Client, Request, Setup, eval, is_error, request};
@@ -87,6 +87,67 @@ fn leading_delete_does_not_run_if_only_the_replica_refuses_an_addition() {
             assert_eq!(client.run("LLEN source").await, Frame::Integer(1));
         });
     }
+}
+
+/// The commands that store a job in `slot`, overwrite it, and read it.
+const OVERWRITES: [[&str; 3]; 3] = [
+    ["SET slot job", "SET slot moved", "GET slot"],
+    ["HSET slot field job", "HSET slot field moved", "HGET slot field"],
+    ["RPUSH slot job", "LSET slot 0 moved", "LINDEX slot 0"],
+];
+
+#[test]
+fn overwrite_does_not_run_if_an_addition_would_be_refused() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "list").then_some(Fault::Limit(Rejection::TooManyElements))
+    };
+    for [store, overwrite, read] in OVERWRITES {
+        run_with_faults(fault, async |[mut client, ..], _| {
+            client.run(store).await;
+            let reply =
+                client.exec([overwrite, "RPUSH list job"].map(request).into_iter().chain(padding())).await;
+            assert!(is_error(&reply, "EXECABORT"), "{overwrite}");
+            assert_eq!(client.run(read).await, Frame::bulk("job"), "{overwrite}");
+        });
+    }
+}
+
+#[test]
+fn overwrite_and_its_addition_outwait_an_outage() {
+    let unavailable = || Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 });
+    let faults: [fn() -> Fault; 2] = [unavailable, || Fault::LostReply];
+    for (addition, count) in [("RPUSH copy job", "LLEN copy"), ("HSET copy field job", "HLEN copy")] {
+        for fault in faults {
+            let mut began = None;
+            let for_a_while = move |execute: &ExecuteRequest| {
+                let is_down = is_write(execute)
+                    && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(12);
+                is_down.then(fault)
+            };
+            run_with_faults(for_a_while, async |[mut client, ..], _| {
+                let block = ["SET slot moved", addition].map(request).into_iter().chain(padding());
+                assert!(!client.exec(block).await.is_error(), "{addition}");
+                assert_eq!(client.run(count).await, Frame::Integer(1), "{addition}");
+            });
+        }
+    }
+}
+
+#[test]
+fn reads_that_fill_the_reply_do_not_separate_an_overwrite_from_its_addition() {
+    run(async |[mut client, ..], _| {
+        let mut block = Vec::new();
+        for number in 0..7 {
+            client.run(&format!("SETRANGE large{number} 9999999 x")).await;
+            block.push(request(&format!("GET large{number}")));
+        }
+        block.extend(["SET slot moved", "RPUSH list job"].map(request));
+        let Frame::Array(replies) = client.exec(block.into_iter().chain(padding())).await else {
+            panic!("the block has no single replies")
+        };
+        assert!(replies[..7].iter().any(Frame::is_error));
+        assert_eq!(replies[7..9], [Frame::OK, Frame::Integer(1)]);
+    });
 }
 
 #[test]
