@@ -430,7 +430,7 @@ impl Store {
         commands: Vec<Command>,
     ) -> Result<Executed, StoreError> {
         let StoreDelivery { keyspace, is_write, is_move, .. } = delivery;
-        // Either all attempts have their reply kept, or none does, even if the cluster is upgraded between them.
+        // All attempts have their reply kept, or none does, even if the cluster is upgraded between them.
         let is_kept = delivery.failed.is_none() && self.keeps_reply(&delivery, &commands);
         let is_move = is_move && is_write && keyspace.is_linearizable && self.may_extend_requests();
         let delivery = StoreDelivery { kept_by: is_kept.then_some(&key), ..delivery };

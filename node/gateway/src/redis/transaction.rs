@@ -64,7 +64,7 @@ use tokio::time::Instant;
 /// The memory of a queued command, besides its arguments.
 const QUEUED_OVERHEAD_BYTES: usize = 256;
 /// The additional time to start a transaction's requests, for each key. Its client gets no reply meanwhile,
-/// so progress extends it only once a key has been written.
+/// so progress extends it only in a block that must not stop halfway.
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
 const NO_KEYSPACE_COMMAND: &str = "a command on all keys cannot be atomic; send it outside the transaction";
 const NO_SESSION_COMMAND: &str =

@@ -28,6 +28,8 @@ const SLOW_REPLY_TIMEOUTS: u32 = 4;
 const SLOW_REPLY_TIME_MAX: Duration = Duration::from_secs(60);
 /// Most requests of the task in flight.
 const SENDING_MAX: usize = 256;
+/// A quarter of the queue. It is more than the requests of one second, for which each confirmation waits.
+const BACKLOG_MIN: usize = 1 << 14;
 /// A confirmation is discarded after this many failed requests, which take about an hour.
 const FAILURES_MAX: u32 = 360;
 /// How long a gateway that stops waits for its confirmations.
@@ -126,6 +128,11 @@ pub(super) fn slow_reply_time(last: Duration, usual: Duration) -> Duration {
 }
 
 impl Store {
+    /// Whether a client that can wait should send fewer requests whose replies are kept.
+    pub(crate) fn are_confirmations_backlogged(&self) -> bool {
+        self.0.confirmations.queue.borrow().queued() >= BACKLOG_MIN
+    }
+
     /// The thread's task, which sends the confirmations that are due.
     pub(super) async fn send_confirmations(self) {
         let Confirmations { queue, wake } = &self.0.confirmations;

@@ -1,6 +1,6 @@
 //! Sends the first attempt of a request at once, without a future or a retry driver. Most need nothing more.
 //!
-//! Invariant: a request whose first attempt fails continues in [`Store::run`], exactly as if that had sent it.
+//! Invariant: a request whose first attempt fails continues in [`Store::run`], as if that had sent it.
 
 use super::delivery::StoreDelivery;
 use super::exchange::ReplySlot;

@@ -12,7 +12,7 @@
 //! data, and whose commands must run together.
 
 use super::plan::{Item, ItemAnswer};
-use anser_model::types::operation::{Command, KeyCommand, ListCommand, Reply};
+use anser_model::types::operation::{Command, KeyCommand, ListCommand, Reply, StreamCommand};
 use std::ops::Range;
 
 /// Whether the keys of a block wait for each other.
@@ -160,7 +160,7 @@ impl KeyItems<'_> {
         })
     }
 
-    fn may_remove(&self) -> bool {
+    pub(super) fn may_remove(&self) -> bool {
         self.positions.first_removal.is_some()
             || self.items.iter().any(|item| item.is_script() && item.may_write())
     }
@@ -180,8 +180,14 @@ fn is_removal(item: &Item) -> bool {
 }
 
 fn may_overwrite(item: &Item) -> bool {
-    let Item::Command(_, command) = item else { return false };
-    !command.is_on_queue() || matches!(command, Command::List(ListCommand::Set { .. }))
+    match item {
+        Item::Command(_, Command::Stream { command, .. }) => {
+            matches!(**command, StreamCommand::Add { trim: Some(_), .. })
+        }
+        Item::Command(_, Command::List(command)) => matches!(command, ListCommand::Set { .. }),
+        Item::Command(_, command) => !command.is_on_queue(),
+        Item::Reply(_) | Item::Step(_) | Item::Script(_) => false,
+    }
 }
 
 /// Whether the reply of a removal shows that it has had no effect.

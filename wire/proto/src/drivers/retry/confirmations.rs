@@ -96,6 +96,11 @@ impl<K: Clone + Ord, C: Clone> ConfirmationQueue<K, C> {
         taken
     }
 
+    /// The number of confirmations.
+    pub fn queued(&self) -> usize {
+        self.queued
+    }
+
     /// When [`ConfirmationQueue::take_due`] has a result; `None` if the queue is empty.
     pub fn next_due(&self) -> Option<Tick> {
         self.due.first().map(|(at, _)| *at)

@@ -39,6 +39,10 @@ pub(in crate::redis::transaction) struct Progress {
 type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
 
 impl Share {
+    fn may_write(&self) -> bool {
+        self.items.iter().any(Item::may_write)
+    }
+
     /// Whether its answers may hold the only copy of data that it removes.
     fn may_hand_over_data(&self) -> bool {
         let mut has_read = false;
@@ -87,6 +91,13 @@ impl Shares<'_> {
                 }
             }
             let is_pledged = pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase));
+            let may_remove = |(share, _): &Pending<'_>| share.key_items().may_remove();
+            let is_first_removal = is_pledged && !has_removed && due.iter().any(may_remove);
+            // A stopping node may not have the time for the additions.
+            if is_first_removal && self.session.service.clients.is_stopping() {
+                progress.parts.record::<()>(false, Err(StoreError::NotReady));
+                break;
+            }
             self.session.client.set_pledged(is_pledged);
             self.session.has_patient_block.set(is_pledged);
             let flow = self.commit_phase(due, is_pledged, progress, &mut deadline).await;
@@ -99,11 +110,13 @@ impl Shares<'_> {
             let must_stop = has_stopped && !(is_pledged && has_all_writes);
             let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
             has_removed |= is_pledged && results.clone().any(removed_data);
-            if progress.parts.has_failed() || (must_stop && !has_removed) {
+            // No later write depends on a delete, so its refusal stops no block that has destroyed data.
+            let ignores_refusals = phase == WritePhase::LeadingDeletes
+                && (has_removed || pledged.as_ref().is_some_and(|pledged| pledged.start < phase));
+            if progress.parts.has_failed() || (must_stop && !has_removed && !ignores_refusals) {
                 break;
             }
-            // No later write depends on a delete.
-            if withheld.is_some() || (has_removed && phase == WritePhase::LeadingDeletes) {
+            if withheld.is_some() || ignores_refusals {
                 continue;
             }
             withheld = results.find_map(refused_write).map(withheld_after);
@@ -162,18 +175,11 @@ impl Shares<'_> {
                 // The watched key is the only key of its block, so nothing has been written.
                 Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
                 Ok(Verdict::Committed { answers, has_written }) => {
-                    progress.parts.record(has_written, Ok(()));
-                    progress.has_handed_over_data |=
-                        has_written && self.session.is_linearizable() && share.may_hand_over_data();
+                    let has_fitted = progress.record_commit(self.session, share, &answers, has_written);
+                    is_full |= !has_fitted;
                     if progress.parts.has_written() {
                         deadline.extend();
                     }
-                    // Its reserved room is no longer needed.
-                    progress.free_bytes += share.reserved_bytes();
-                    let bytes = answers.iter().map(ItemAnswer::bytes).sum();
-                    // A single write with a short reply is sent without its room, and so may exceed it.
-                    is_full |= bytes > progress.free_bytes;
-                    progress.spend(self.session, bytes);
                     *place = Some(Ok(answers.into_iter()));
                 }
                 // It has had no effect, and other plans have extended the deadline while it waited.
@@ -183,7 +189,8 @@ impl Shares<'_> {
                 Err(failure) if failure.lacks_room() && !attempt.is_alone => {
                     postponed.push_back((share, place))
                 }
-                Err(failure) if failure.is_refusal() => {
+                // No addition depends on a key that is only read.
+                Err(failure) if failure.is_refusal() || (is_pledged && !share.may_write()) => {
                     // With ample room, the plan has met a limit of its own, which says nothing about others.
                     is_full |= failure.lacks_room() && attempt.room_bytes < ample_bytes;
                     let error = StoreError::from(failure);
@@ -269,6 +276,25 @@ fn take_next<'a>(
 }
 
 impl Progress {
+    /// Accounts for the answers of a share. Returns whether they have fitted the free room. A single write
+    /// with a short reply is sent without its room, and so may exceed it.
+    fn record_commit(
+        &mut self,
+        session: &Session,
+        share: &Share,
+        answers: &[ItemAnswer],
+        has_written: bool,
+    ) -> bool {
+        self.parts.record(has_written, Ok(()));
+        self.has_handed_over_data |= has_written && session.is_linearizable() && share.may_hand_over_data();
+        // Its reserved room is no longer needed.
+        self.free_bytes += share.reserved_bytes();
+        let bytes = answers.iter().map(ItemAnswer::bytes).sum();
+        let has_fitted = bytes <= self.free_bytes;
+        self.spend(session, bytes);
+        has_fitted
+    }
+
     /// Refuses the shares that have not run, unless the whole block has failed.
     fn finish(&mut self, all: Vec<Option<Answers>>) -> Result<Vec<Answers>, Frame> {
         let not_run = match self.parts.error() {
@@ -296,12 +322,12 @@ fn removed_data((share, answers): (&Share, &Answers)) -> bool {
 
 /// Whether a share has made its writes, or has none.
 fn is_written(share: &Share, answers: Option<&Answers>) -> bool {
-    answers.is_some_and(Result::is_ok) || !share.items.iter().any(Item::may_write)
+    answers.is_some_and(Result::is_ok) || !share.may_write()
 }
 
 /// The refusal of a share that would have written.
 fn refused_write<'a>((share, answers): (&Share, &'a Answers)) -> Option<&'a StoreError> {
-    answers.as_ref().err().filter(|_| share.items.iter().any(Item::may_write))
+    answers.as_ref().err().filter(|_| share.may_write())
 }
 
 /// The error of the commands that do not run after the refusal of another key's write.

@@ -36,6 +36,10 @@ pub(super) async fn fulfil(
     is_checked: bool,
 ) -> Result<Verdict, Failure> {
     let session = plan.session;
+    // Each commit leaves a confirmation. A full queue of them would discard those of other clients' pops.
+    if session.store().are_confirmations_backlogged() {
+        sleep(RETRY_PAUSE).await;
+    }
     let began = Instant::now();
     let mut wait = session.store().config().wait_max;
     loop {

@@ -1,7 +1,8 @@
 //! Finds the failure that a block's remaining additions would meet, before the block destroys data.
 //!
 //! Each addition is sent to its key as a *trial*: a request that its last command undoes. A trial meets the
-//! same limits, outages and full disks as the real request.
+//! same limits, outages and full disks as the real request. Keys share their replicas, so the additions
+//! that can meet no limit are only sampled.
 //!
 //! Invariant: no value changes.
 
@@ -10,14 +11,17 @@ use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
 use crate::redis::transaction::per_key::{Progress, Share, Shares};
-use crate::redis::transaction::plan::{Evaluation, ItemAnswer, Plan};
+use crate::redis::transaction::plan::{Evaluation, Item, ItemAnswer, Plan};
 use crate::redis::transaction::write_order::WritePhase;
 use crate::redis::transaction::{combined, commit, request};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
 use anser_evaluator::Refusal;
 use anser_model::Key;
-use anser_model::types::operation::{COMMANDS_MAX, Command, Expiry, Rejection, ReplySize, Revision, Value};
+use anser_model::types::operation::{
+    COMMANDS_MAX, Command, Expiry, KeyCommand, MapCommand, Rejection, ReplySize, Revision, StringCommand,
+    Value,
+};
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
 use anser_script::Stop;
 use bytes::Bytes;
@@ -27,6 +31,10 @@ use tokio::time::{Instant, sleep};
 
 /// The most repetitions of one step of a check. Each has twice the pause and the time of the one before.
 const REPETITIONS_MAX: u32 = 4;
+/// So many commands and fields fit one request, and need few pages of a large hash.
+const HARMLESS_WRITES_MAX: usize = 128;
+/// So much data is far below the limit on a field.
+const HARMLESS_BYTES_MAX: usize = 256 << 10;
 
 impl Shares<'_> {
     /// Checks the additions from the phase `first` on, and sets aside the room for their replies.
@@ -42,6 +50,7 @@ impl Shares<'_> {
         let mut waiting: VecDeque<_> =
             adding.filter_map(|share| Some((share.key.as_ref()?, share))).collect();
         let mut slice = TimeSlice::start();
+        let mut is_first_wave = true;
         while !waiting.is_empty() {
             slice.yield_if_spent().await;
             let wave = take_wave(&mut waiting);
@@ -55,6 +64,10 @@ impl Shares<'_> {
                 share.further_bytes.set(further_bytes);
             }
             deadline.extend();
+            if std::mem::take(&mut is_first_wave) {
+                let request_bytes_max = self.session.store().config().value_bytes_max;
+                waiting.retain(|(_, share)| may_meet_limit(share, request_bytes_max));
+            }
         }
         // A stopping node may not have the time to finish.
         if self.session.service.clients.is_stopping() {
@@ -62,6 +75,23 @@ impl Shares<'_> {
         }
         Ok(())
     }
+}
+
+/// False for the usual writes of a bulk load, which only a full collection can refuse.
+fn may_meet_limit(share: &Share, request_bytes_max: usize) -> bool {
+    let mut writes = share.items.len();
+    let mut bytes = 0;
+    for item in &share.items {
+        let Item::Command(_, command) = item else { return true };
+        bytes += command.payload_bytes();
+        match command {
+            Command::Map(MapCommand::Set(fields)) => writes += fields.len(),
+            Command::String(StringCommand::Set { returns_old: false, .. })
+            | Command::Key(KeyCommand::Delete | KeyCommand::Expire { .. }) => {}
+            _ => return true,
+        }
+    }
+    writes > HARMLESS_WRITES_MAX || bytes > HARMLESS_BYTES_MAX.min(request_bytes_max)
 }
 
 /// Removes the shares that are checked at the same time.

@@ -3,8 +3,9 @@
 use super::super::threads::{Fault, run, run_with_faults};
 use super::super::{Client, Request, Setup, eval, is_error, request};
 use super::{is_check, is_write, moving_block};
+use crate::redis::transaction::pace::WEIGHT_MAX;
 use anser_model::types::operation::Rejection;
-use anser_proto::client::Failure;
+use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
@@ -90,10 +91,11 @@ fn leading_delete_does_not_run_if_only_the_replica_refuses_an_addition() {
 }
 
 /// The commands that store a job in `slot`, overwrite it, and read it.
-const OVERWRITES: [[&str; 3]; 3] = [
+const OVERWRITES: [[&str; 3]; 4] = [
     ["SET slot job", "SET slot moved", "GET slot"],
     ["HSET slot field job", "HSET slot field moved", "HGET slot field"],
     ["RPUSH slot job", "LSET slot 0 moved", "LINDEX slot 0"],
+    ["XADD slot 1 field job", "XADD slot MAXLEN 0 * field moved", "XLEN slot"],
 ];
 
 #[test]
@@ -104,12 +106,27 @@ fn overwrite_does_not_run_if_an_addition_would_be_refused() {
     for [store, overwrite, read] in OVERWRITES {
         run_with_faults(fault, async |[mut client, ..], _| {
             client.run(store).await;
+            let stored = client.run(read).await;
             let reply =
                 client.exec([overwrite, "RPUSH list job"].map(request).into_iter().chain(padding())).await;
             assert!(is_error(&reply, "EXECABORT"), "{overwrite}");
-            assert_eq!(client.run(read).await, Frame::bulk("job"), "{overwrite}");
+            assert_eq!(client.run(read).await, stored, "{overwrite}");
         });
     }
+}
+
+#[test]
+fn bulk_load_tries_only_a_sample_and_the_keys_that_may_meet_a_limit() {
+    run(async |[mut client, ..], _| {
+        let strings = (0..KEYS_MAX).map(|number| request(&format!("SET {number} value EX 60")));
+        client.exec(strings.chain([request("APPEND last tail")])).await;
+        let tried = |request: ClientRequest| match request {
+            ClientRequest::Execute(execute) if is_check(&execute) => Some(execute.key.to_string()),
+            _ => None,
+        };
+        let keys = Vec::from_iter(client.fake.batches.take().into_iter().flatten().filter_map(tried));
+        assert_eq!((keys.len(), keys.last().unwrap().as_str()), (WEIGHT_MAX + 1, "last"));
+    });
 }
 
 #[test]
@@ -152,15 +169,17 @@ fn reads_that_fill_the_reply_do_not_separate_an_overwrite_from_its_addition() {
 
 #[test]
 fn refused_removal_delays_no_push() {
-    run(async |[mut client, ..], _| {
-        fill_list(&mut client, 2, 9 << 20).await;
-        client.run("SET old job").await;
-        let sent = Instant::now();
-        let block = ["DEL old", "LRANGE list 0 -1", "DEL list", "RPUSH moved a"].map(request);
-        client.exec(block.into_iter().chain(padding())).await;
-        assert_eq!(client.run("EXISTS list moved").await, Frame::Integer(2));
-        assert!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
-    });
+    for destruction in ["DEL old", "SET old moved"] {
+        run(async |[mut client, ..], _| {
+            fill_list(&mut client, 2, 9 << 20).await;
+            client.run("SET old job").await;
+            let sent = Instant::now();
+            let block = [destruction, "LRANGE list 0 -1", "DEL list", "RPUSH moved a"].map(request);
+            client.exec(block.into_iter().chain(padding())).await;
+            assert_eq!(client.run("EXISTS list moved").await, Frame::Integer(2));
+            assert!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
+        });
+    }
 }
 
 #[test]
