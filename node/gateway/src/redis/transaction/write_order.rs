@@ -160,7 +160,7 @@ impl KeyItems<'_> {
         })
     }
 
-    pub(super) fn may_remove(&self) -> bool {
+    fn may_remove(&self) -> bool {
         self.positions.first_removal.is_some()
             || self.items.iter().any(|item| item.is_script() && item.may_write())
     }

@@ -91,10 +91,9 @@ impl Shares<'_> {
                 }
             }
             let is_pledged = pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase));
-            let may_remove = |(share, _): &Pending<'_>| share.key_items().may_remove();
-            let is_first_removal = is_pledged && !has_removed && due.iter().any(may_remove);
+            let is_first_removal = !has_removed && phase == WritePhase::LeadingDeletes && !due.is_empty();
             // A stopping node may not have the time for the additions.
-            if is_first_removal && self.session.service.clients.is_stopping() {
+            if is_pledged && is_first_removal && self.session.service.clients.is_stopping() {
                 progress.parts.record::<()>(false, Err(StoreError::NotReady));
                 break;
             }

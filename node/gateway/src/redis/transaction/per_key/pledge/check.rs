@@ -19,8 +19,8 @@ use crate::time_slice::TimeSlice;
 use anser_evaluator::Refusal;
 use anser_model::Key;
 use anser_model::types::operation::{
-    COMMANDS_MAX, Command, Expiry, KeyCommand, MapCommand, Rejection, ReplySize, Revision, StringCommand,
-    Value,
+    COMMANDS_MAX, Command, Expiry, KeyCommand, MapCommand, Rejection, Reply, ReplySize, Revision,
+    StringCommand, Value,
 };
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
 use anser_script::Stop;
@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep};
 
 /// The most repetitions of one step of a check. Each has twice the pause and the time of the one before.
 const REPETITIONS_MAX: u32 = 4;
-/// So many commands and fields fit one request, and need few pages of a large hash.
+/// So many commands and fields fit one request.
 const HARMLESS_WRITES_MAX: usize = 128;
 /// So much data is far below the limit on a field.
 const HARMLESS_BYTES_MAX: usize = 256 << 10;
@@ -55,7 +55,11 @@ impl Shares<'_> {
             slice.yield_if_spent().await;
             let wave = take_wave(&mut waiting);
             let start_by = deadline.start_by();
-            let checks = wave.iter().map(|(key, share)| check(self.session, key, share, start_by));
+            let is_sample = std::mem::take(&mut is_first_wave);
+            let checks = wave.iter().map(async |(key, share)| {
+                let needs_trial = is_sample || may_meet_limit(self.session, key, share, start_by).await;
+                if needs_trial { check(self.session, key, share, start_by).await } else { Ok(0) }
+            });
             for ((_, share), reply_bytes) in wave.iter().zip(join_all(checks).await) {
                 // Otherwise the replies of the removals could leave this share no room.
                 let further_bytes = reply_bytes?.saturating_sub(share.reserved_bytes());
@@ -64,10 +68,6 @@ impl Shares<'_> {
                 share.further_bytes.set(further_bytes);
             }
             deadline.extend();
-            if std::mem::take(&mut is_first_wave) {
-                let request_bytes_max = self.session.store().config().value_bytes_max;
-                waiting.retain(|(_, share)| may_meet_limit(share, request_bytes_max));
-            }
         }
         // A stopping node may not have the time to finish.
         if self.session.service.clients.is_stopping() {
@@ -77,21 +77,32 @@ impl Shares<'_> {
     }
 }
 
-/// False for the usual writes of a bulk load, which only a full collection can refuse.
-fn may_meet_limit(share: &Share, request_bytes_max: usize) -> bool {
+/// Whether a share has only the usual writes of a bulk load, which meet no limit on an absent key.
+fn is_harmless(session: &Session, share: &Share) -> bool {
     let mut writes = share.items.len();
     let mut bytes = 0;
     for item in &share.items {
-        let Item::Command(_, command) = item else { return true };
+        let Item::Command(_, command) = item else { return false };
         bytes += command.payload_bytes();
         match command {
             Command::Map(MapCommand::Set(fields)) => writes += fields.len(),
             Command::String(StringCommand::Set { returns_old: false, .. })
             | Command::Key(KeyCommand::Delete | KeyCommand::Expire { .. }) => {}
-            _ => return true,
+            _ => return false,
         }
     }
-    writes > HARMLESS_WRITES_MAX || bytes > HARMLESS_BYTES_MAX.min(request_bytes_max)
+    writes <= HARMLESS_WRITES_MAX && bytes <= HARMLESS_BYTES_MAX.min(session.store().config().value_bytes_max)
+}
+
+/// Whether a share that is no part of the sample needs a trial.
+async fn may_meet_limit(session: &Session, key: &Key, share: &Share, start_by: Instant) -> bool {
+    if !is_harmless(session, share) {
+        return true;
+    }
+    // A stored hash may be full, or have large fields. This read costs far less than a trial.
+    let writes_hash = share.items.iter().any(|item| matches!(item, Item::Command(_, Command::Map(_))));
+    let observe = || session.execute_one(key, Command::Key(KeyCommand::Observe), start_by);
+    writes_hash && !matches!(observe().await, Ok(Reply::Observed(None)))
 }
 
 /// Removes the shares that are checked at the same time.

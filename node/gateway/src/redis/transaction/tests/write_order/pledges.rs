@@ -119,13 +119,15 @@ fn overwrite_does_not_run_if_an_addition_would_be_refused() {
 fn bulk_load_tries_only_a_sample_and_the_keys_that_may_meet_a_limit() {
     run(async |[mut client, ..], _| {
         let strings = (0..KEYS_MAX).map(|number| request(&format!("SET {number} value EX 60")));
-        client.exec(strings.chain([request("APPEND last tail")])).await;
+        client.run("HSET stored field old").await;
+        let others = ["HSET absent field new", "HSET stored field new", "APPEND last tail"].map(request);
+        client.exec(strings.chain(others)).await;
         let tried = |request: ClientRequest| match request {
             ClientRequest::Execute(execute) if is_check(&execute) => Some(execute.key.to_string()),
             _ => None,
         };
         let keys = Vec::from_iter(client.fake.batches.take().into_iter().flatten().filter_map(tried));
-        assert_eq!((keys.len(), keys.last().unwrap().as_str()), (WEIGHT_MAX + 1, "last"));
+        assert_eq!(keys[WEIGHT_MAX..], ["last", "stored"]);
     });
 }
 
