@@ -1,16 +1,24 @@
 //! The properties of a request that decide its time limits, its repetitions and its errors.
 
-use super::first_attempt::RequestStart;
 use super::{Keyspace, Persistence, StoreError};
 use crate::auth::Caller;
-use anser_model::Key;
 use anser_model::types::operation::Command;
+use anser_model::{Hlc, Key, RequestId};
+use anser_proto::Tick;
 use anser_proto::drivers::retry::{Attempt, OpError, RetryDriver, RetryKind};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The additional time for each MiB of a request.
 const DEADLINE_MS_PER_MIB: u64 = 250;
+
+/// The identity and the start of a request.
+#[derive(Clone, Copy)]
+pub(super) struct RequestStart {
+    pub rid: RequestId,
+    pub issued: Hlc,
+    pub at: Tick,
+}
 
 /// The properties of a request that its attempts depend on.
 pub(super) struct StoreDelivery<'a> {

@@ -2,13 +2,13 @@
 //!
 //! Invariant: a request whose first attempt fails continues in [`Store::run`], as if that had sent it.
 
-use super::delivery::StoreDelivery;
+use super::delivery::{RequestStart, StoreDelivery};
 use super::exchange::ReplySlot;
 use super::{Executed, Keyspace, Persistence, Store, StoreError, acknowledgements};
 use crate::auth::Caller;
+use anser_model::Key;
 use anser_model::state::register::Request;
 use anser_model::types::operation::Command;
-use anser_model::{Hlc, Key, RequestId};
 use anser_proto::drivers::retry::Attempt;
 use anser_proto::{Body, Tick};
 use tokio::time::Instant;
@@ -19,14 +19,6 @@ pub(crate) struct BatchTime {
     pub instant: Instant,
     tick: Tick,
     wall_ms: u64,
-}
-
-/// The identity and the start of a request.
-#[derive(Clone, Copy)]
-pub(super) struct RequestStart {
-    pub rid: RequestId,
-    pub issued: Hlc,
-    pub at: Tick,
 }
 
 /// A request whose first attempt has been sent. It is admitted until this is dropped.

@@ -8,8 +8,7 @@
 //! [`Persistence`](super::Persistence).
 
 use super::confirmations::{ConfirmingDriver, slow_reply_time};
-use super::delivery::StoreDelivery;
-use super::first_attempt::RequestStart;
+use super::delivery::{RequestStart, StoreDelivery};
 use super::large_reads::KeyReads;
 use super::{Store, StoreError};
 use crate::cause::Cause;
@@ -37,15 +36,12 @@ impl Store {
         let StoreDelivery { keyspace, is_write, .. } = delivery;
         let mut admitted = self.admit_if_needed(&delivery).await?;
         let node = &self.0.exchange.node;
-        let identities = &self.node_wide().identities;
-        let entered = node.tick();
+        let reissue =
+            |refused, node_ms| self.node_wide().identities.reissue(refused, node_ms, || node.wall_ms());
         let (start, mut first_failure) = delivery.failed.take().map(|failed| *failed).unzip();
-        let RequestStart { mut rid, mut issued, at: started } = start.unwrap_or_else(|| {
-            let (rid, issued) = identities.issue(|| node.wall_ms());
-            RequestStart { rid, issued, at: entered }
-        });
+        let (RequestStart { mut rid, mut issued, at: started }, age) = self.start_or_resume(start);
         let timeout = delivery.timeout_or(self.config().request_timeout);
-        let persistence_time = Duration::from_micros(entered.since_us(started)) + delivery.persistence_time();
+        let persistence_time = age + delivery.persistence_time();
         let driver = &mut ConfirmingDriver::new(self, &delivery, timeout, RetryRoute::unmeasured(1));
         let mut now = started;
         let mut has_timed_out = false;
@@ -69,13 +65,12 @@ impl Store {
                 }
                 RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
-                    let attempt = if let Some(failure) = first_failure.take() {
-                        failure
-                    } else {
-                        let request = driver.extended(request(rid, issued, retry));
-                        let attempt = self.attempt(&delivery, request, deadline).await;
-                        attempt.map_err(|error| delivery.refusal(error, retry))?
+                    let mut next = || driver.extended(request(rid, issued, retry));
+                    let attempt = match first_failure.take() {
+                        Some(failure) => Ok(failure),
+                        None => self.attempt(&delivery, next(), deadline).await,
                     };
+                    let attempt = attempt.map_err(|error| delivery.refusal(error, retry))?;
                     if let Some(outcome) = driver.record(attempt) {
                         return Ok(outcome);
                     }
@@ -92,12 +87,8 @@ impl Store {
                 {
                     return Err(StoreError::Unknown(FORGOTTEN.to_owned()));
                 }
-                RetryStep::Reissue { node_ms } => {
-                    (rid, issued) = identities.reissue(issued, node_ms, || node.wall_ms())
-                }
-                RetryStep::Restamp { node_ms } => {
-                    (_, issued) = identities.reissue(issued, Some(node_ms), || node.wall_ms())
-                }
+                RetryStep::Reissue { node_ms } => (rid, issued) = reissue(issued, node_ms),
+                RetryStep::Restamp { node_ms } => (_, issued) = reissue(issued, Some(node_ms)),
                 RetryStep::Reroute(_) => driver.reroute(RetryRoute::unmeasured(1), elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 RetryStep::GiveUp(error) => {
@@ -105,10 +96,8 @@ impl Store {
                     // It may wait for days, while the requests for healthy keys need the admission.
                     admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
                     asking_time = if has_timed_out { slow_reply_time(asking_time, timeout) } else { timeout };
-                    let time = match is_awaited {
-                        true => asking_time,
-                        false => persistence_time.saturating_sub(elapsed).min(timeout),
-                    };
+                    let usual_time = persistence_time.saturating_sub(elapsed).min(timeout);
+                    let time = if is_awaited { asking_time } else { usual_time };
                     if !driver.prolong(time, elapsed) {
                         return Err(self.diagnose(delivery.error(error), has_timed_out));
                     }
@@ -116,6 +105,17 @@ impl Store {
             }
             now = node.tick();
         }
+    }
+
+    /// The start of a request, which is now unless it has had a first attempt; and the time since then.
+    fn start_or_resume(&self, earlier: Option<RequestStart>) -> (RequestStart, Duration) {
+        let node = &self.0.exchange.node;
+        let now = node.tick();
+        let start = earlier.unwrap_or_else(|| {
+            let (rid, issued) = self.node_wide().identities.issue(|| node.wall_ms());
+            RequestStart { rid, issued, at: now }
+        });
+        (start, Duration::from_micros(now.since_us(start.at)))
     }
 
     /// Separates the causes that a coordinator reports alike. It reports dead replicas at once, and slow ones

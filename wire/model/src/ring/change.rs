@@ -7,6 +7,7 @@ mod access;
 mod feeds;
 mod linearizable;
 pub(crate) mod members;
+mod options;
 mod properties;
 mod replication;
 mod stranded;

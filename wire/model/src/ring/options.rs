@@ -14,11 +14,6 @@
 #[cfg(test)]
 mod tests;
 
-use super::change::ChangeError;
-use super::record::Record;
-use crate::id::KeyspaceId;
-use crate::key::KeyspaceName;
-use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::discriminant;
@@ -89,7 +84,7 @@ impl KeyspaceOption {
     ///
     /// No rule depends on a property that can be altered. `blind`, for example, can make `SET` fail in either
     /// order. A rule against that would refuse the alterations of clients that cannot see options.
-    fn refusal(self, is_linearizable: bool) -> Option<&'static str> {
+    pub(super) fn refusal(self, is_linearizable: bool) -> Option<&'static str> {
         match self {
             KeyspaceOption::SetOrder(SetOrder::Timestamp) if is_linearizable => Some(
                 "it is linearizable, so consensus orders its writes; omit the option, or use an available \
@@ -151,67 +146,5 @@ impl TryFrom<Vec<KeyspaceOption>> for KeyspaceOptions {
     fn try_from(options: Vec<KeyspaceOption>) -> Result<KeyspaceOptions, &'static str> {
         let list: KeyspaceOptions = options.iter().copied().collect();
         if list.0 == options { Ok(list) } else { Err("the options are unsorted, repeated or defaults") }
-    }
-}
-
-impl Record {
-    /// How a plain `SET` is ordered in a keyspace. The default for an unknown keyspace.
-    pub fn set_order(&self, keyspace: KeyspaceId) -> SetOrder {
-        let timestamp = KeyspaceOption::SetOrder(SetOrder::Timestamp);
-        match self.options.get(&keyspace) {
-            Some(options) if options.0.contains(&timestamp) => SetOrder::Timestamp,
-            _ => SetOrder::Executor,
-        }
-    }
-
-    /// The options of a keyspace. An unknown keyspace has none.
-    pub fn options_of(&self, keyspace: KeyspaceId) -> KeyspaceOptions {
-        self.options.get(&keyspace).cloned().unwrap_or_default()
-    }
-
-    /// Checks that a keyspace of this mode, which need not exist yet, may have these options.
-    pub fn check_keyspace_options(
-        name: &KeyspaceName,
-        is_linearizable: bool,
-        options: &[KeyspaceOption],
-    ) -> Result<(), ChangeError> {
-        for option in options {
-            if let Some(reason) = option.refusal(is_linearizable) {
-                let setting = format!("{} = {}", option.name(), option.value());
-                return Err(ChangeError::Other(format!("keyspace {name} cannot have `{setting}`: {reason}")));
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn change_options(
-        &mut self,
-        name: &KeyspaceName,
-        options: &[KeyspaceOption],
-    ) -> Result<(), ChangeError> {
-        let id = self.keyspace(name).ok_or_else(|| ChangeError::UnknownKeyspace(name.clone()))?.id;
-        Record::check_keyspace_options(name, self.is_linearizable(id), options)?;
-        self.options.entry(id).or_default().extend(options.iter().copied());
-        Ok(())
-    }
-
-    /// Discards empty lists, and those of dropped keyspaces.
-    pub(super) fn reconcile_options(&mut self) {
-        let keyspaces = &self.keyspaces;
-        let exists = |id: KeyspaceId| keyspaces.iter().any(|keyspace| keyspace.id == id);
-        self.options.retain(|id, options| !options.is_empty() && exists(*id));
-    }
-
-    /// Checks that every list has entries, and a keyspace that may have them.
-    pub(super) fn check_options(&self) -> Result<(), &'static str> {
-        for (id, options) in &self.options {
-            if options.is_empty() || self.keyspace_by_id(*id).is_none() {
-                return Err("has a list of options that is empty or has no keyspace");
-            }
-            if options.0.iter().any(|option| option.refusal(self.is_linearizable(*id)).is_some()) {
-                return Err("has an option that its keyspace cannot have");
-            }
-        }
-        Ok(())
     }
 }

@@ -1,9 +1,10 @@
 //! Tests of the changes, the refusals and the encoding of keyspace options.
 
 use super::*;
-use crate::id::PartitionId;
+use crate::id::{KeyspaceId, PartitionId};
+use crate::key::KeyspaceName;
 use crate::ring::samples::{entry, genesis, some};
-use crate::ring::{BadRingRecord, Blind, Change, ChangeId, Properties};
+use crate::ring::{BadRingRecord, Blind, Change, ChangeError, ChangeId, Properties, Record};
 use alloc::string::ToString;
 
 const ORDERS: KeyspaceId = KeyspaceId(2);

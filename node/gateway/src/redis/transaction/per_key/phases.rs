@@ -73,7 +73,8 @@ impl Shares<'_> {
             if pledged.as_ref().is_some_and(|pledged| pledged.start == phase)
                 && withheld.is_none()
                 && let Err(failure) =
-                    Box::pin(self.check_additions(&phases, phase, progress, &mut deadline)).await
+                    Box::pin(self.check_additions(&phases, phase, &mut progress.free_bytes, &mut deadline))
+                        .await
             {
                 if !failure.is_refusal() {
                     progress.parts.record::<()>(false, Err(failure.into()));

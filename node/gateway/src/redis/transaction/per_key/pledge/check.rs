@@ -10,7 +10,7 @@ use super::RETRY_PAUSE;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
-use crate::redis::transaction::per_key::{Progress, Share, Shares};
+use crate::redis::transaction::per_key::{Share, Shares};
 use crate::redis::transaction::plan::{Evaluation, Item, ItemAnswer, Plan};
 use crate::redis::transaction::write_order::WritePhase;
 use crate::redis::transaction::{combined, commit, request};
@@ -42,7 +42,7 @@ impl Shares<'_> {
         &self,
         phases: &[WritePhase],
         first: WritePhase,
-        progress: &mut Progress,
+        free_bytes: &mut usize,
         deadline: &mut Deadline<'_>,
     ) -> Result<(), Failure> {
         let remaining = self.shares.iter().zip(phases).filter(|(_, phase)| **phase >= first);
@@ -63,8 +63,8 @@ impl Shares<'_> {
             for ((_, share), reply_bytes) in wave.iter().zip(join_all(checks).await) {
                 // Otherwise the replies of the removals could leave this share no room.
                 let further_bytes = reply_bytes?.saturating_sub(share.reserved_bytes());
-                let free_bytes = progress.free_bytes.checked_sub(further_bytes);
-                progress.free_bytes = free_bytes.ok_or(Failure::Refused(Refusal::Replies))?;
+                *free_bytes =
+                    free_bytes.checked_sub(further_bytes).ok_or(Failure::Refused(Refusal::Replies))?;
                 share.further_bytes.set(further_bytes);
             }
             deadline.extend();
