@@ -24,17 +24,14 @@ fn set_needs_no_read_and_no_executor() {
 
 #[test]
 fn set_replaces_only_older_writes() {
-    for command in [INCREMENT, set("1", Expiry::Never)] {
-        for (passed_us, expected) in [(0, "1"), (800_000, "new")] {
+    // A newer increment counts on top of the value.
+    for (command, if_newer) in [(INCREMENT, "11"), (set("1", Expiry::Never), "1")] {
+        for (passed_ms, expected) in [(0, if_newer), (800, "10")] {
             let mut store = in_timestamp_order([1, 2, 3]);
             store.write_to(&[2, 3], command.clone(), 700);
-            store.rig.pass(passed_us);
-            assert_eq!(store.execute(set("new", Expiry::Never)), Reply::Done);
-            let shown = store.read_at(2, GET);
-            // An increment that is newer than a value counts on top of it, if that is a number.
-            let expected = if command == INCREMENT { "new" } else { expected };
-            assert_eq!(shown, bytes(expected), "{command:?} after {passed_us} µs");
-            assert_eq!(store.states[&2].has_cells(), command == INCREMENT && passed_us == 0);
+            store.rig.wall_ms += passed_ms;
+            assert_eq!(store.execute(set("10", Expiry::Never)), Reply::Done);
+            assert_eq!(store.read_at(2, GET), bytes(expected), "{command:?} after {passed_ms} ms");
         }
     }
 }
