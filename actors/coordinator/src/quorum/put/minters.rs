@@ -100,9 +100,11 @@ pub(crate) fn any_replica(view: &View, plan: &Plan, rid: RequestId, is_sloppy: b
 
 /// Whether a node is a live replica that may mint at the plan's level.
 pub(crate) fn may_mint(view: &View, plan: &Plan, node: &NodeId) -> bool {
-    let is_eligible =
-        |replica: &RoutedReplica| !replica.is_incoming && (replica.local || !is_near_only(plan));
-    plan.replicas.iter().any(|replica| replica.node == *node && is_eligible(replica)) && !view.is_dead(node)
+    plan.replicas.iter().any(|replica| replica.node == *node && is_minter(view, plan, replica))
+}
+
+fn is_minter(view: &View, plan: &Plan, replica: &RoutedReplica) -> bool {
+    !replica.is_incoming && (replica.local || !is_near_only(plan)) && !view.is_dead(&replica.node)
 }
 
 /// A coordinator in another data centre would apply a local level to its own replicas.
@@ -121,8 +123,8 @@ pub(crate) fn ranked_replicas<R: Ord>(
     rank: impl Fn(&NodeId) -> R,
 ) -> MintOrder {
     let near_only = is_near_only(plan);
-    let replicas = plan.current_replicas().filter(|node| may_mint(view, plan, node));
-    let mut order: Vec<NodeId> = replicas.copied().collect();
+    let replicas = plan.replicas.iter().filter(|replica| is_minter(view, plan, replica));
+    let mut order: Vec<NodeId> = replicas.map(|replica| replica.node).collect();
     order.sort_unstable_by_key(rank);
     let is_near =
         |fallback: &&FallbackNode| !near_only || fallback.replicas.iter().any(|near| plan.is_local(near));
