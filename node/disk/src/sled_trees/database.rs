@@ -118,7 +118,7 @@ fn write_despite_corruption<T>(mut write: impl FnMut() -> sled::Result<T>) -> Re
 ///
 /// After this process closes a database, a sled thread or a forked child may briefly still hold the lock. The
 /// directory lock excludes other Anser processes, and sled reports any other holder.
-fn prepare_file(dir: &Path) -> std::io::Result<()> {
+pub(super) fn prepare_file(dir: &Path) -> std::io::Result<()> {
     // Open for writing: network file systems require that for an exclusive lock.
     let file = match File::options().read(true).write(true).open(dir.join("db")) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),

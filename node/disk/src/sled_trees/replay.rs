@@ -68,6 +68,7 @@ fn log_position(header: &[u8; HEADER_BYTES]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sled_trees::database::prepare_file;
 
     const SEGMENT_BYTES: usize = 256 << 10;
 
@@ -76,6 +77,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         read(&directory.path().join("none"), SEGMENT_BYTES).unwrap();
         let open = || {
+            prepare_file(directory.path()).unwrap();
             let config = sled::Config::new().path(directory.path()).segment_size(SEGMENT_BYTES);
             config.flush_every_ms(None).open().unwrap()
         };
