@@ -20,6 +20,7 @@ mod groups;
 mod healing;
 mod interface;
 mod kept;
+mod options;
 mod pages;
 mod policy;
 mod registers;
