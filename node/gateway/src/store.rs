@@ -446,7 +446,9 @@ impl Store {
 
     /// Whether the key's register will keep the reply to these commands.
     fn keeps_reply(&self, delivery: &StoreDelivery<'_>, commands: &[Command]) -> bool {
-        let may_be_kept = delivery.is_write && delivery.keyspace.is_linearizable;
+        let may_be_kept = delivery.is_write
+            && delivery.keyspace.is_linearizable
+            && delivery.persistence.is_none_or(|persistence| persistence.may_keep_reply);
         may_be_kept && (hands_over_data(commands) || commits_block(commands)) && self.may_extend_requests()
     }
 

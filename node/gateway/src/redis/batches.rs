@@ -273,7 +273,7 @@ impl<'a> Runner<'a> {
         let caller = self.caller.borrow().clone();
         let until = Instant::now() + timeout + PERSISTENCE.saturating_sub(LOCK_WAIT);
         let has_client = || self.evaluated.borrow().has_client();
-        let persistence = Persistence { until, abandoned: None, has_client: Some(&has_client) };
+        let persistence = Persistence { has_client: Some(&has_client), ..Persistence::until(until) };
         let delivery = PartDelivery { timeout, persistence, is_move: !self.evaluated.borrow().may_add_data };
         let sent = self.context.store.send_part(&caller, &self.context.keyspace, part, delivery);
         let executed = persistence.release_in_overtime(|| drop(self.admission.take()), sent).await?;

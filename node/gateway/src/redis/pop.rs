@@ -261,7 +261,7 @@ pub(super) async fn outwait<T>(
 ) -> Result<T, StoreError> {
     let mut start_by = session.waits.start_by(due);
     let until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
-    let persistence = Persistence { until, abandoned: Some(&session.ending), has_client: None };
+    let persistence = Persistence { abandoned: Some(&session.ending), ..Persistence::until(until) };
     let mut failures = 0;
     loop {
         let error = match attempt(key, AttemptTiming { start_by, persistence }).await {

@@ -25,12 +25,20 @@ pub(crate) struct Persistence<'a> {
     /// Tells whether a client is still connected. While one is, the other limits do not apply to a request
     /// whose reply is kept.
     pub has_client: Option<&'a dyn Fn() -> bool>,
+    /// False if the sender knows that the reply need not be kept, although the commands suggest that. It
+    /// saves the round that confirms the reply.
+    pub may_keep_reply: bool,
 }
 
 impl Persistence<'_> {
     /// The limits for a command that must start by `start_by`.
     pub(crate) fn after(start_by: Instant) -> Persistence<'static> {
-        Persistence { until: start_by + PERSISTENCE, abandoned: None, has_client: None }
+        Persistence::until(start_by + PERSISTENCE)
+    }
+
+    /// The limits for a write whose last attempt ends at `until`.
+    pub(crate) fn until(until: Instant) -> Persistence<'static> {
+        Persistence { until, abandoned: None, has_client: None, may_keep_reply: true }
     }
 
     /// Awaits a request, and calls `release` if that outlasts these limits. A request whose reply is kept can

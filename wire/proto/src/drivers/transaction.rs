@@ -18,6 +18,7 @@ mod step;
 #[cfg(test)]
 mod tests;
 
+pub use batch::fitting;
 pub use step::{DraftReplacement, Part, PartError, RunEnding, Step};
 
 use crate::consensus::limits::{REPLY_BYTES_MAX, TransactionLimit};

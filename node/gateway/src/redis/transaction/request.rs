@@ -4,8 +4,14 @@
 
 use super::failure::Failure;
 use super::plan::{ItemAnswer, Plan, Verdict};
+use crate::redis::session::unexpected_reply;
+use crate::store::Persistence;
 use anser_model::Key;
-use anser_model::types::operation::{Command, KeyCommand, Reply, ReplySize, Revision};
+use anser_model::state::register::hands_over_data;
+use anser_model::types::operation::{
+    Command, Expiry, KeyCommand, Rejection, Reply, ReplySize, Revision, Value,
+};
+use bytes::Bytes;
 
 /// Runs commands that fit one request. `required` is the revision, or absence, that the key must have.
 pub(super) async fn send(
@@ -14,16 +20,48 @@ pub(super) async fn send(
     required: Option<Option<Revision>>,
     commands: Vec<Command>,
 ) -> Result<Verdict, Failure> {
+    let keeps_reply = plan.keeps_verdict || hands_over_data(&commands);
+    send_guarded(plan, key, required, commands, keeps_reply).await
+}
+
+/// Sends commands as a trial: a request that meets the same limits, outages and full disks as theirs, but has
+/// no effect. They must fit one request beside a further command.
+pub(super) async fn try_out(plan: &Plan<'_>, key: &Key, commands: &[Command]) -> Result<(), Failure> {
+    // It meets a limit on every value, which no other command meets. That undoes the request on the nodes of
+    // every release.
+    let undoing = Command::Restore {
+        value: Value::Bytes(Bytes::new()),
+        expiry: Expiry::Never,
+        above: Revision(u64::MAX),
+    };
+    let trial = commands.iter().cloned().chain([undoing]).collect();
+    match send_guarded(plan, key, None, trial, false).await {
+        Err(failure) if failure == Rejection::RevisionTooLarge.into() => Ok(()),
+        Err(failure) => Err(failure),
+        Ok(_) => Err(unexpected_reply().into()),
+    }
+}
+
+/// `keeps_reply` tells whether a linearizable key keeps the reply to a write (I-320).
+async fn send_guarded(
+    plan: &Plan<'_>,
+    key: &Key,
+    required: Option<Option<Revision>>,
+    commands: Vec<Command>,
+    keeps_reply: bool,
+) -> Result<Verdict, Failure> {
+    let Plan { session, start_by, .. } = *plan;
     let count = commands.len();
     let has_written = !commands.iter().all(Command::is_read);
-    // The guard also marks the request as a block, whose verdict a linearizable key keeps (I-320).
-    let keeps_verdict = plan.keeps_verdict && plan.session.is_linearizable();
+    // The guard also marks the request as a block, whose verdict can be kept.
+    let is_kept = keeps_reply && session.is_linearizable();
     let returns_data = |command: &Command| command.reply_size() != ReplySize::Small;
-    let needs_undo = has_written && (keeps_verdict || count > 1 || commands.iter().any(returns_data));
+    let needs_undo = has_written && (is_kept || count > 1 || commands.iter().any(returns_data));
     let undo = KeyCommand::AllOrNothing { reply_bytes_max: plan.reply_bytes_max as u64 };
     let guards = needs_undo.then_some(undo).into_iter().chain(required.map(KeyCommand::Require));
     let request = guards.map(Command::Key).chain(commands).collect();
-    let replies = plan.session.execute(key.clone(), request, plan.start_by).await?;
+    let persistence = Persistence { may_keep_reply: keeps_reply, ..Persistence::after(start_by) };
+    let replies = session.execute_persistently(key.clone(), request, start_by, persistence).await?;
     for reply in &replies {
         match reply {
             Reply::ConditionFailed { .. } => return Ok(Verdict::WatchFailed),

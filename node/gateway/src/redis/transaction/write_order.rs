@@ -27,6 +27,8 @@ pub(super) enum WriteOrder {
 /// The keys of a block that run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WritePhase {
+    /// Strings and hashes that were found absent, and so have lost nothing. No key starts in this phase.
+    NewKeys,
     /// Strings and hashes that lose nothing, and the keys that are only read.
     Data,
     /// Strings and hashes that both lose and gain data.
@@ -44,7 +46,8 @@ pub(super) enum WritePhase {
 }
 
 impl WritePhase {
-    pub(super) const ALL: [WritePhase; 7] = [
+    pub(super) const ALL: [WritePhase; 8] = [
+        WritePhase::NewKeys,
         WritePhase::Data,
         WritePhase::DataRewrites,
         WritePhase::LeadingDeletes,
@@ -125,15 +128,20 @@ impl WriteOrder {
 
     /// The phases from the first that may remove or overwrite data, if another key must still gain data from
     /// then on. The block may be moving that data. `phases` has the phase of each key.
+    ///
+    /// A block that adds only to strings and hashes queues no job. It is usually a bulk load, which must
+    /// neither pay further rounds for each key nor wait on full disks.
     pub(super) fn exposed_phases<'a>(
         self,
         keys: impl Iterator<Item = KeyItems<'a>> + Clone,
         phases: &[WritePhase],
     ) -> Option<Range<WritePhase>> {
-        if self == WriteOrder::Concurrent {
+        let keys = keys.zip(phases.iter().copied()).enumerate();
+        let keys = keys.filter(|(_, (_, phase))| *phase != WritePhase::NewKeys);
+        let may_push = keys.clone().any(|(_, (key, phase))| phase >= WritePhase::Scripts && key.may_add());
+        if self == WriteOrder::Concurrent || !may_push {
             return None;
         }
-        let keys = keys.zip(phases.iter().copied()).enumerate();
         let removing = keys.clone().filter(|(_, (key, _))| key.may_remove() || key.positions.has_overwrite);
         let (remover, (_, first)) = removing.min_by_key(|(_, (_, phase))| *phase)?;
         let mut others = keys.filter(|(position, _)| *position != remover);

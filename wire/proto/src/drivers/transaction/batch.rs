@@ -18,8 +18,9 @@ pub(super) struct StagingBatch {
     replies: Vec<Reply>,
 }
 
-/// The number of leading commands that fit one request beside a step. A single one always does.
-pub(super) fn fitting<'a>(commands: impl Iterator<Item = &'a Command>, bytes_max: usize) -> usize {
+/// The number of leading commands that fit one request beside a further command, such as a step. A single one
+/// always does.
+pub fn fitting<'a>(commands: impl Iterator<Item = &'a Command>, bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fits = |(position, command): &(usize, &Command)| {
         bytes += command.payload_bytes();

@@ -24,6 +24,19 @@ use tokio::time::Instant;
 
 const NOT_RUN_AFTER_FAILURE: &str = "not run, since a command on another key in its transaction has failed";
 
+/// A block stops looking for absent keys once it has found so many that exist. Each has cost it a round.
+const EXISTING_KEYS_MAX: usize = WEIGHT_MAX;
+
+/// The terms on which the plans of a phase commit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Terms {
+    Plain,
+    /// A plan whose key exists has no effect, and gets no answers.
+    IfAbsent,
+    /// See [`pledge`].
+    Pledged,
+}
+
 /// The results of the plans of a block so far.
 pub(in crate::redis::transaction) struct Progress {
     pub parts: JointResult,
@@ -67,8 +80,13 @@ impl Shares<'_> {
         let mut deadline = Deadline::new(self.session, start_by);
         let mut withheld: Option<StoreError> = None;
         let mut has_removed = false;
-        let phases = order.phases(self.shares.iter().map(Share::key_items));
-        let pledged = order.exposed_phases(self.shares.iter().map(Share::key_items), &phases);
+        let keys = self.shares.iter().map(Share::key_items);
+        let mut phases = order.phases(keys.clone());
+        // A watched key has a condition already.
+        if self.watched.is_empty() && order.exposed_phases(keys.clone(), &phases).is_some() {
+            Box::pin(self.write_new_keys(&mut all, &mut phases, progress, &mut deadline)).await?;
+        }
+        let pledged = order.exposed_phases(keys, &phases);
         for phase in WritePhase::ALL {
             if pledged.as_ref().is_some_and(|pledged| pledged.start == phase)
                 && withheld.is_none()
@@ -84,10 +102,10 @@ impl Shares<'_> {
             }
             let mut due = VecDeque::new();
             let pending = self.shares.iter().zip(&mut all).zip(&phases);
-            for ((share, place), _) in pending.filter(|(_, own)| **own == phase) {
-                let is_owed = has_removed && share.key_items().only_adds();
+            for ((share, place), _) in pending.filter(|((_, place), own)| **own == phase && place.is_none()) {
+                let must_run = has_removed && share.key_items().only_adds();
                 match &withheld {
-                    Some(error) if !is_owed => *place = Some(Err(error.clone())),
+                    Some(error) if !must_run => *place = Some(Err(error.clone())),
                     _ => due.push_back((share, place)),
                 }
             }
@@ -100,7 +118,8 @@ impl Shares<'_> {
             }
             self.session.client.set_pledged(is_pledged);
             self.session.has_patient_block.set(is_pledged);
-            let flow = self.commit_phase(due, is_pledged, progress, &mut deadline).await;
+            let terms = if is_pledged { Terms::Pledged } else { Terms::Plain };
+            let flow = self.commit_phase(due, terms, progress, &mut deadline).await;
             self.session.has_patient_block.set(false);
             let has_stopped = flow?.is_break();
             let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
@@ -128,6 +147,32 @@ impl Shares<'_> {
         progress.finish(all)
     }
 
+    /// Writes the strings and hashes that are absent, and moves them to the first phase. They overwrite
+    /// nothing, so a block that only adds new jobs needs no pledge, and one round for each key.
+    async fn write_new_keys(
+        &self,
+        all: &mut [Option<Answers>],
+        phases: &mut [WritePhase],
+        progress: &mut Progress,
+        deadline: &mut Deadline<'_>,
+    ) -> Result<(), Frame> {
+        // The condition takes the place of one command in the key's request.
+        let commands_max = self.session.service.limits.request_commands_max;
+        let is_due = |share: &Share, phase: WritePhase| {
+            phase <= WritePhase::DataRewrites
+                && share.key_items().may_add()
+                && share.items.len() < commands_max
+        };
+        let pending = self.shares.iter().zip(all.iter_mut()).zip(phases.iter());
+        let due = pending.filter(|((share, _), phase)| is_due(share, **phase)).map(|(pending, _)| pending);
+        // The first phase draws the consequences of a failure or a refusal.
+        let _flow = self.commit_phase(due.collect(), Terms::IfAbsent, progress, deadline).await?;
+        for (phase, _) in phases.iter_mut().zip(all.iter()).filter(|(_, answers)| answers.is_some()) {
+            *phase = WritePhase::NewKeys;
+        }
+        Ok(())
+    }
+
     /// Runs the plans of some shares. A reply's size is unknown beforehand, so the plans that start together
     /// borrow the free room in proportion to their weights. A plan that exceeds its part has no effect.
     ///
@@ -136,7 +181,7 @@ impl Shares<'_> {
     async fn commit_phase(
         &self,
         mut waiting: VecDeque<Pending<'_>>,
-        is_pledged: bool,
+        terms: Terms,
         progress: &mut Progress,
         deadline: &mut Deadline<'_>,
     ) -> Result<ControlFlow<()>, Frame> {
@@ -145,11 +190,13 @@ impl Shares<'_> {
         let mut running = FuturesUnordered::new();
         let mut free_weight = WEIGHT_MAX;
         let mut is_full = false;
+        let mut existing_keys = 0;
+        let is_pledged = terms == Terms::Pledged;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         // A checked addition has its own room.
         let has_room = |share: &Share| is_pledged && share.key_items().may_add();
         loop {
-            let starting = if progress.parts.has_failed() {
+            let starting = if progress.parts.has_failed() || existing_keys >= EXISTING_KEYS_MAX {
                 Vec::new()
             } else {
                 take_next(&mut waiting, &mut postponed, free_weight, |share| !is_full || has_room(share))
@@ -164,7 +211,7 @@ impl Shares<'_> {
                     if is_alone { progress.free_bytes } else { room_bytes_per_weight * share.weight };
                 progress.free_bytes -= room_bytes;
                 running.push(async move {
-                    let result = self.commit_share(share, room_bytes, is_pledged, start_by).await;
+                    let result = self.commit_share(share, room_bytes, terms, start_by).await;
                     (share, place, Attempt { result, room_bytes, is_alone, start_by })
                 });
             }
@@ -172,6 +219,10 @@ impl Shares<'_> {
             free_weight += share.weight;
             progress.free_bytes += attempt.room_bytes;
             match attempt.result {
+                Ok(Verdict::WatchFailed) if terms == Terms::IfAbsent => {
+                    existing_keys += 1;
+                    deadline.extend();
+                }
                 // The watched key is the only key of its block, so nothing has been written.
                 Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
                 Ok(Verdict::Committed { answers, has_written }) => {
@@ -212,13 +263,19 @@ impl Shares<'_> {
         &self,
         share: &Share,
         lent_bytes: usize,
-        is_pledged: bool,
+        terms: Terms,
         start_by: Instant,
     ) -> Result<Verdict, Failure> {
         let room_bytes = lent_bytes + share.reserved_bytes();
-        let plan = Plan {
+        let is_pledged = terms == Terms::Pledged;
+        let watched = match &share.key {
+            Some(key) if terms == Terms::IfAbsent => Watched::from([(key.clone(), None)]),
+            Some(_) => self.watched.clone(),
             // The share of the scripts without a key must not see the writes of the watched key's share.
-            watched: if share.key.is_some() { self.watched.clone() } else { Watched::new() },
+            None => Watched::new(),
+        };
+        let plan = Plan {
+            watched,
             reply_bytes_max: room_bytes,
             // Any other key may belong to a share that runs at the same time.
             may_add_keys: false,

@@ -1,8 +1,8 @@
 //! The additions that a block must complete once it has removed or overwritten data in another key.
 //!
-//! Such a block may be moving jobs, and has then destroyed their only stored copy. Its phases are *pledged*
-//! from the first that may destroy data to the last that may add data. Once one of them has certainly removed
-//! data, the keys that only gain data are *owed*, and run even after the refusal of another key.
+//! If such a block also pushes, it may be moving jobs, and has then destroyed their only stored copy. Its
+//! phases are *pledged* from the first that may destroy data to the last that may add data. Once one of them
+//! has certainly removed data, the keys that only gain data run even after the refusal of another key.
 //!
 //! Invariant (I-333): the first pledged phase starts only after the remaining additions have passed their
 //! [`check`]. From then on, no outage, full disk or full collection ends them while its client is connected.

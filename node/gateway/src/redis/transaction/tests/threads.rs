@@ -5,7 +5,7 @@ use super::{Client, RUN_TIME_MAX, Setup, eval, is_error, request};
 use crate::config::Config;
 use crate::redis::blocked::Blocked;
 use crate::redis::connection::RedisConnection;
-use crate::redis::session::{Session, SharedService};
+use crate::redis::session::{RedisService, Session, SharedService};
 use crate::store::fake;
 use anser_model::KeyspaceId;
 use anser_model::types::operation::{Rejection, Reply, TransactionCommand};
@@ -34,8 +34,16 @@ pub(super) enum Fault {
 
 /// Like [`run`], with replicas that fail the requests for which `fault` says so.
 pub(super) fn run_with_faults(
-    mut fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
+    fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
     test: impl AsyncFnOnce([Client<'_>; 4], &Blocked),
+) {
+    run_with_service(fault, async |clients, service| test(clients, &service.blocked).await);
+}
+
+/// Like [`run_with_faults`], but passes the service of the first connection.
+pub(super) fn run_with_service(
+    mut fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
+    test: impl AsyncFnOnce([Client<'_>; 4], &RedisService),
 ) {
     let mut replicas = Replicas::new(Setup::real(true));
     let config = Config { requests_max: 64, ..fake::config() };
@@ -68,7 +76,7 @@ pub(super) fn run_with_faults(
             tokio::task::spawn_local(RedisConnection::new(session, far, input).run());
             Client { stream: BufReader::new(near), fake }
         });
-        timeout(RUN_TIME_MAX, test(clients, &services[0].blocked)).await.expect("a reply is missing");
+        timeout(RUN_TIME_MAX, test(clients, &services[0])).await.expect("a reply is missing");
     });
 }
 

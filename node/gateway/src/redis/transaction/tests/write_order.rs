@@ -1,6 +1,7 @@
 //! A block that is too large for a transaction never queues the ID of a job that it has not stored.
 
 mod pledges;
+mod rounds;
 
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
@@ -33,18 +34,28 @@ fn is_write(execute: &ExecuteRequest) -> bool {
     !execute.request.commands.iter().all(Command::is_read) && !is_check(execute)
 }
 
+/// Whether a request is a write that its block has pledged.
+fn is_pledged(execute: &ExecuteRequest) -> bool {
+    execute.request.keeping().is_some()
+}
+
 /// A large block that deletes `source`, and then pushes its job.
 fn moving_block() -> Vec<Request> {
     [request("DEL source")].into_iter().chain(large_block(request("HSET c state queued"))).collect()
 }
 
-/// The keys of the writes since the last call, in the order in which they were sent.
+/// The keys of the writes since the last call, in the order in which their last writes were sent.
 fn written_keys(client: &Client<'_>) -> Vec<String> {
     let key = |request: &ClientRequest| match request {
         ClientRequest::Execute(execute) if is_write(execute) => Some(execute.key.to_string()),
         _ => None,
     };
-    client.fake.batches.take().iter().flatten().filter_map(key).collect()
+    let mut keys: Vec<String> = Vec::new();
+    for written in client.fake.batches.take().iter().flatten().filter_map(key) {
+        keys.retain(|earlier| *earlier != written);
+        keys.push(written);
+    }
+    keys
 }
 
 #[test]
@@ -73,7 +84,10 @@ fn large_block_that_begins_with_deletes_runs_them_before_its_queues() {
 
 #[test]
 fn refused_write_withholds_the_queues_of_a_large_block() {
-    run_with_faults(refuse_late, async |[mut client, ..], _| {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "refused").then_some(Fault::Limit(Rejection::CollectionTooLarge))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
         client.fake.delay.set(Duration::from_millis(10));
         let Frame::Array(replies) = client.exec(large_block(request("SET refused x"))).await else {
             panic!("the block has no single replies")
@@ -90,9 +104,8 @@ fn unknown_write_withholds_the_queues_of_a_large_block() {
         (execute.key.as_bytes() == "c" && is_write(execute)).then_some(Fault::LostReply)
     };
     run_with_faults(fault, async |[mut client, mut other, ..], _| {
-        let block = large_block(request("HSET c state queued"));
-        assert!(timeout(Duration::from_secs(30), client.exec(block)).await.is_err());
-        drop(client);
+        let reply = client.exec(large_block(request("HSET c state queued"))).await;
+        assert!(is_error(&reply, "UNKNOWN"), "{reply:?}");
         sleep(Duration::from_secs(60)).await;
         assert_eq!(other.run("EXISTS a b c").await, Frame::Integer(3));
         assert_eq!(other.run(COUNT_QUEUES).await, Frame::Integer(0));
@@ -316,6 +329,7 @@ fn block_never_removes_a_job_without_its_push_in_an_outage() {
 #[test]
 fn key_that_loses_and_gains_data_follows_the_additions_of_its_kind() {
     Setup::real(true).run(async |client| {
+        client.run("HSET hash job payload").await;
         let mut block = large_block(request("SET c queued"));
         block.splice(..0, ["HSET hash moved 1", "RPUSH rotated next"].map(request));
         block.extend(["HDEL hash job", "LTRIM rotated 1 -1"].map(request));
@@ -342,14 +356,16 @@ fn large_block_of_scripts_that_only_delete_runs_on_full_disks() {
 
 /// Refuses the writes of the key `refused`, as if it had changed since the block's check.
 fn refuse_late(execute: &ExecuteRequest) -> Option<Fault> {
-    let is_refused = execute.key.as_bytes() == "refused" && is_write(execute);
+    let is_refused = execute.key.as_bytes() == "refused" && is_pledged(execute);
     is_refused.then_some(Fault::Limit(Rejection::CollectionTooLarge))
 }
 
 #[test]
 fn removal_that_finds_nothing_owes_no_push() {
     run_with_faults(refuse_late, async |[mut client, ..], _| {
-        let fresh = ["DEL job", "HSET job state queued", "HDEL job result"];
+        client.run("HSET job state new").await;
+        client.run("SET refused x").await;
+        let fresh = ["HSET job state queued", "HDEL job result"];
         let refused = ["DEL refused", "SET refused y"];
         let mut block = large_block(request("HSET c state queued"));
         block.splice(..0, fresh.into_iter().chain(refused).map(request));
@@ -364,6 +380,7 @@ fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_ref
     run_with_faults(refuse_late, async |[mut client, ..], _| {
         client.run("HSET source job payload").await;
         client.run("RPUSH later job").await;
+        client.run("SET refused x").await;
         let moving = ["HDEL source job", "HINCRBY source moved 1"];
         let refused = ["DEL refused", "SET refused y"];
         let mut block = large_block(request("LPOP later"));
@@ -372,5 +389,16 @@ fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_ref
         assert!(replies[0] == Frame::Integer(1) && replies[3].is_error(), "{:?}", &replies[..4]);
         assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
         assert_eq!(client.run("LLEN later").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn large_block_notices_that_its_watched_key_was_deleted() {
+    Setup::real(true).run(async |client| {
+        for line in ["SET key old", "WATCH key", "DEL key"] {
+            client.run(line).await;
+        }
+        let set = request(&format!("SET key {}", "x".repeat(9 << 20)));
+        assert_eq!(client.exec([set.clone(), set, eval("return 1", "0")]).await, Frame::Null);
     });
 }

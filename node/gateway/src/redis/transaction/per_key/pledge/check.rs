@@ -1,13 +1,12 @@
 //! Finds the failure that a block's remaining additions would meet, before the block destroys data.
 //!
-//! Each addition is sent to its key as a *trial*: a request that its last command undoes. A trial meets the
-//! same limits, outages and full disks as the real request. Keys share their replicas, so the additions
-//! that can meet no limit are only sampled.
+//! Each addition is sent to its key as a [trial](request::try_out). Keys share their replicas, so the
+//! additions that can meet no limit are only sampled.
 //!
 //! Invariant: no value changes.
 
 use super::RETRY_PAUSE;
-use crate::redis::session::{Session, unexpected_reply};
+use crate::redis::session::Session;
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
 use crate::redis::transaction::per_key::{Share, Shares};
@@ -19,21 +18,21 @@ use crate::time_slice::TimeSlice;
 use anser_evaluator::Refusal;
 use anser_model::Key;
 use anser_model::types::operation::{
-    COMMANDS_MAX, Command, Expiry, KeyCommand, MapCommand, Rejection, Reply, ReplySize, Revision,
-    StringCommand, Value,
+    Command, KeyCommand, ListCommand, MapCommand, Rejection, ReplySize, SetCommand, SortedSetCommand,
+    StringCommand,
 };
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
+use anser_proto::drivers::transaction::fitting;
 use anser_script::Stop;
-use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::VecDeque;
 use tokio::time::{Instant, sleep};
 
 /// The most repetitions of one step of a check. Each has twice the pause and the time of the one before.
 const REPETITIONS_MAX: u32 = 4;
-/// So many commands and fields fit one request.
+/// So many commands and elements fit one request.
 const HARMLESS_WRITES_MAX: usize = 128;
-/// So much data is far below the limit on a field.
+/// So much data is far below the limit on an element.
 const HARMLESS_BYTES_MAX: usize = 256 << 10;
 
 impl Shares<'_> {
@@ -57,7 +56,7 @@ impl Shares<'_> {
             let start_by = deadline.start_by();
             let is_sample = std::mem::take(&mut is_first_wave);
             let checks = wave.iter().map(async |(key, share)| {
-                let needs_trial = is_sample || may_meet_limit(self.session, key, share, start_by).await;
+                let needs_trial = is_sample || !is_harmless(self.session, share);
                 if needs_trial { check(self.session, key, share, start_by).await } else { Ok(0) }
             });
             for ((_, share), reply_bytes) in wave.iter().zip(join_all(checks).await) {
@@ -77,32 +76,37 @@ impl Shares<'_> {
     }
 }
 
-/// Whether a share has only the usual writes of a bulk load, which meet no limit on an absent key.
+/// Whether a share has only small writes of the usual kinds, which meet no limit whatever its key holds. A
+/// stored collection may be full or have large elements, so the share must delete a collection first.
 fn is_harmless(session: &Session, share: &Share) -> bool {
     let mut writes = share.items.len();
     let mut bytes = 0;
+    let mut has_deleted = false;
     for item in &share.items {
         let Item::Command(_, command) = item else { return false };
         bytes += command.payload_bytes();
         match command {
-            Command::Map(MapCommand::Set(fields)) => writes += fields.len(),
+            Command::Key(KeyCommand::Delete) => has_deleted = true,
             Command::String(StringCommand::Set { returns_old: false, .. })
-            | Command::Key(KeyCommand::Delete | KeyCommand::Expire { .. }) => {}
-            _ => return false,
+            | Command::Key(KeyCommand::Expire { .. }) => {}
+            _ => match added_elements(command) {
+                Some(elements) if has_deleted => writes += elements,
+                _ => return false,
+            },
         }
     }
     writes <= HARMLESS_WRITES_MAX && bytes <= HARMLESS_BYTES_MAX.min(session.store().config().value_bytes_max)
 }
 
-/// Whether a share that is no part of the sample needs a trial.
-async fn may_meet_limit(session: &Session, key: &Key, share: &Share, start_by: Instant) -> bool {
-    if !is_harmless(session, share) {
-        return true;
+/// The number of elements in a command that only adds those to a collection.
+fn added_elements(command: &Command) -> Option<usize> {
+    match command {
+        Command::Map(MapCommand::Set(fields)) => Some(fields.len()),
+        Command::Set(SetCommand::Add(members)) => Some(members.len()),
+        Command::SortedSet(SortedSetCommand::Add { members, .. }) => Some(members.len()),
+        Command::List(ListCommand::Push { items, .. }) => Some(items.len()),
+        _ => None,
     }
-    // A stored hash may be full, or have large fields. This read costs far less than a trial.
-    let writes_hash = share.items.iter().any(|item| matches!(item, Item::Command(_, Command::Map(_))));
-    let observe = || session.execute_one(key, Command::Key(KeyCommand::Observe), start_by);
-    writes_hash && !matches!(observe().await, Ok(Reply::Observed(None)))
 }
 
 /// Removes the shares that are checked at the same time.
@@ -159,10 +163,9 @@ async fn try_out(plan: &mut Plan<'_>, key: &Key, mut commands: &[Command]) -> Re
     let bytes_max = plan.session.store().config().value_bytes_max;
     let mut repetitions = 0;
     while !commands.is_empty() {
-        let (leading, rest) = commands.split_at(fitting(commands, bytes_max));
-        let trial = leading.iter().cloned().chain([undoing_command()]).collect();
-        match request::send(plan, key, None, trial).await {
-            Err(failure) if failure == Rejection::RevisionTooLarge.into() => {
+        let (leading, rest) = commands.split_at(fitting(commands.iter(), bytes_max));
+        match request::try_out(plan, key, leading).await {
+            Ok(()) => {
                 commands = rest;
                 plan.start_by = plan.start_by.max(Instant::now() + plan.session.store().config().wait_max);
             }
@@ -174,25 +177,9 @@ async fn try_out(plan: &mut Plan<'_>, key: &Key, mut commands: &[Command]) -> Re
                 prepare_repetition(plan, &mut repetitions, failure).await?
             }
             Err(failure) => return Err(failure),
-            Ok(_) => return Err(unexpected_reply().into()),
         }
     }
     Ok(())
-}
-
-/// The number of leading commands that fit one trial. A single one always counts.
-fn fitting(commands: &[Command], bytes_max: usize) -> usize {
-    let mut bytes = 0;
-    let fits = |command: &&Command| {
-        bytes += command.payload_bytes();
-        bytes <= bytes_max
-    };
-    commands.iter().take(COMMANDS_MAX - 1).take_while(fits).count().max(1)
-}
-
-/// A command that meets a limit on every value, and that no other command meets. That undoes its request.
-fn undoing_command() -> Command {
-    Command::Restore { value: Value::Bytes(Bytes::new()), expiry: Expiry::Never, above: Revision(u64::MAX) }
 }
 
 fn is_transient(failure: &Failure) -> bool {

@@ -1,16 +1,17 @@
 //! A large block that removes or overwrites data before it adds the copy loses no job.
 
-use super::super::threads::{Fault, run, run_with_faults};
+use super::super::threads::{Fault, run, run_with_faults, run_with_service};
 use super::super::{Client, Request, Setup, eval, is_error, request};
-use super::{is_check, is_write, moving_block};
-use crate::redis::transaction::pace::WEIGHT_MAX;
+use super::{is_check, is_pledged, is_write, moving_block, written_keys};
 use anser_model::types::operation::Rejection;
-use anser_proto::client::{ClientRequest, Failure};
+use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
 use anser_resp::Frame;
+use std::rc::Rc;
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// Makes `list` a large collection, and adds items of this size after its first.
@@ -116,35 +117,23 @@ fn overwrite_does_not_run_if_an_addition_would_be_refused() {
 }
 
 #[test]
-fn bulk_load_tries_only_a_sample_and_the_keys_that_may_meet_a_limit() {
-    run(async |[mut client, ..], _| {
-        let strings = (0..KEYS_MAX).map(|number| request(&format!("SET {number} value EX 60")));
-        client.run("HSET stored field old").await;
-        let others = ["HSET absent field new", "HSET stored field new", "APPEND last tail"].map(request);
-        client.exec(strings.chain(others)).await;
-        let tried = |request: ClientRequest| match request {
-            ClientRequest::Execute(execute) if is_check(&execute) => Some(execute.key.to_string()),
-            _ => None,
-        };
-        let keys = Vec::from_iter(client.fake.batches.take().into_iter().flatten().filter_map(tried));
-        assert_eq!(keys[WEIGHT_MAX..], ["last", "stored"]);
-    });
-}
-
-#[test]
 fn overwrite_and_its_addition_outwait_an_outage() {
     let unavailable = || Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 });
     let faults: [fn() -> Fault; 2] = [unavailable, || Fault::LostReply];
-    for (addition, count) in [("RPUSH copy job", "LLEN copy"), ("HSET copy field job", "HLEN copy")] {
+    for (addition, count) in [("RPUSH copy job", "LLEN copy"), ("HSET hash field job", "HEXISTS hash field")]
+    {
         for fault in faults {
             let mut began = None;
             let for_a_while = move |execute: &ExecuteRequest| {
-                let is_down = is_write(execute)
+                let is_down = is_pledged(execute)
                     && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(12);
                 is_down.then(fault)
             };
             run_with_faults(for_a_while, async |[mut client, ..], _| {
-                let block = ["SET slot moved", addition].map(request).into_iter().chain(padding());
+                client.run("SET slot job").await;
+                client.run("HSET hash other job").await;
+                let block =
+                    ["SET slot moved", addition, "SADD index job"].map(request).into_iter().chain(padding());
                 assert!(!client.exec(block).await.is_error(), "{addition}");
                 assert_eq!(client.run(count).await, Frame::Integer(1), "{addition}");
             });
@@ -155,6 +144,7 @@ fn overwrite_and_its_addition_outwait_an_outage() {
 #[test]
 fn reads_that_fill_the_reply_do_not_separate_an_overwrite_from_its_addition() {
     run(async |[mut client, ..], _| {
+        client.run("SET slot job").await;
         let mut block = Vec::new();
         for number in 0..7 {
             client.run(&format!("SETRANGE large{number} 9999999 x")).await;
@@ -240,7 +230,7 @@ fn replies_of_removals_leave_room_for_those_of_the_additions() {
 }
 
 #[test]
-fn full_reply_stops_no_owed_push() {
+fn full_reply_stops_no_push_after_a_removal() {
     let fault = |execute: &ExecuteRequest| {
         (execute.key.as_bytes() == "list0" && is_write(execute))
             .then_some(Fault::Limit(Rejection::ReplyTooLarge))
@@ -255,4 +245,79 @@ fn full_reply_stops_no_owed_push() {
         assert!(replies[1] == Frame::Integer(1) && replies[12].is_error());
         assert!(replies[13..].iter().all(|reply| *reply == Frame::Integer(1)));
     });
+}
+
+#[test]
+fn failure_of_a_key_that_is_only_read_does_not_separate_an_overwrite_from_its_addition() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "unreadable").then_some(Fault::Refusal(Failure::NotAllowed))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("SET slot job").await;
+        let block = ["GET unreadable", "SET slot moved", "RPUSH list job"].map(request);
+        let Frame::Array(replies) = client.exec(block.into_iter().chain(padding())).await else {
+            panic!("the block has no single replies")
+        };
+        assert!(replies[0].is_error());
+        assert_eq!(replies[1..3], [Frame::OK, Frame::Integer(1)]);
+    });
+}
+
+#[test]
+fn failed_write_of_a_new_key_withholds_the_overwrites() {
+    let faults: [fn() -> Fault; 3] = [
+        || Fault::Limit(Rejection::CollectionTooLarge),
+        || Fault::Refusal(Failure::DiskFull),
+        || Fault::LostReply,
+    ];
+    for (case, fault) in faults.into_iter().enumerate() {
+        let of_copy = move |execute: &ExecuteRequest| (execute.key.as_bytes() == "copy").then(fault);
+        run_with_faults(of_copy, async |[mut client, ..], _| {
+            client.run("SET slot job").await;
+            let block = ["SET slot moved", "HSET copy field job", "RPUSH list copy"].map(request);
+            client.exec(block.into_iter().chain(padding())).await;
+            assert_eq!(client.run("GET slot").await, Frame::bulk("job"), "case {case}");
+            assert_eq!(client.run("LLEN list").await, Frame::Integer(0), "case {case}");
+        });
+    }
+}
+
+#[test]
+fn addition_that_needs_more_than_the_usual_time_gets_it() {
+    run(async |[mut client, ..], _| {
+        client.run("RPUSH source a").await;
+        client.fake.delay.set(Duration::from_millis(900));
+        let pushes = (0..3000).map(|_| request("RPUSH list a"));
+        let jobs = ["a", "b"].map(|job| request(&format!("SET {job} {}", "x".repeat(9 << 20))));
+        client.exec([request("DEL source")].into_iter().chain(jobs).chain(pushes)).await;
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(3000));
+    });
+}
+
+#[test]
+fn stopping_node_begins_no_overwrite_and_no_removal() {
+    for stops_at_check in [true, false] {
+        let is_due = Rc::new(Notify::new());
+        let signal = is_due.clone();
+        let fault = move |execute: &ExecuteRequest| {
+            let has_begun = if stops_at_check { is_check } else { is_pledged };
+            if has_begun(execute) {
+                signal.notify_one();
+            }
+            None
+        };
+        run_with_service(fault, async |[mut client, ..], service| {
+            client.run("SET slot job").await;
+            client.fake.delay.set(Duration::from_millis(10));
+            let block = ["DEL source", "SET slot moved", "RPUSH list job"].map(request);
+            let stop = async {
+                is_due.notified().await;
+                service.clients.stop();
+            };
+            let (reply, ()) = tokio::join!(client.exec(block.into_iter().chain(padding())), stop);
+            // An error of the whole block says whether it has written.
+            assert_eq!(is_error(&reply, "UNKNOWN"), !stops_at_check, "{reply:?}");
+            assert_eq!(written_keys(&client), ["slot"]);
+        });
+    }
 }

@@ -1,0 +1,100 @@
+//! A large block pays further rounds only if it destroys data before a push.
+
+use super::super::threads::{Fault, run, run_with_faults};
+use super::super::{Client, Request, is_error, request};
+use super::{is_check, is_pledged, is_write};
+use crate::redis::transaction::pace::WEIGHT_MAX;
+use anser_proto::client::{ClientRequest, Failure};
+use anser_proto::consensus::limits::KEYS_MAX;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Too many for a transaction.
+const KEYS: usize = KEYS_MAX + 1;
+
+/// These commands for each key, whose number replaces `#`.
+fn for_each_key(lines: &[&str]) -> Vec<Request> {
+    let numbered = |key: usize| lines.iter().map(move |line| request(&line.replace('#', &key.to_string())));
+    (0..KEYS).flat_map(numbered).collect()
+}
+
+/// Runs a block without errors. Returns its requests, with those that confirm its replies.
+async fn requests_of(client: &mut Client<'_>, block: Vec<Request>) -> Vec<ExecuteRequest> {
+    client.fake.batches.take();
+    let reply = client.exec(block).await;
+    assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)));
+    sleep(Duration::from_secs(5)).await;
+    let execution = |request| match request {
+        ClientRequest::Execute(execute) => Some(*execute),
+        _ => None,
+    };
+    client.fake.batches.take().into_iter().flatten().filter_map(execution).collect()
+}
+
+#[test]
+fn bulk_load_needs_one_round_for_each_key() {
+    let loads: [&[&str]; 3] =
+        [&["SET # value"], &["HSET # field value", "EXPIRE # 60"], &["DEL #", "HSET # field value"]];
+    for lines in loads {
+        run(async |[mut client, ..], _| {
+            for keys in ["absent", "stored"] {
+                let rounds = requests_of(&mut client, for_each_key(lines)).await.len();
+                assert_eq!(rounds, KEYS, "{lines:?}, {keys}");
+            }
+        });
+    }
+}
+
+#[test]
+fn bulk_load_that_fills_the_disks_fails_at_once() {
+    let mut writes = 0;
+    let fault = move |execute: &ExecuteRequest| {
+        writes += usize::from(is_write(execute));
+        (writes > KEYS + KEYS / 2).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        requests_of(&mut client, for_each_key(&["SET # old"])).await;
+        let reply = client.exec(for_each_key(&["SET # new"])).await;
+        assert!(is_error(&reply, "UNKNOWN only some keys were written"), "{reply:?}");
+    });
+}
+
+#[test]
+fn block_of_new_jobs_needs_one_round_for_each_key() {
+    run(async |[mut client, ..], _| {
+        let mut block = for_each_key(&["HSET # status queued", "HSET # data job"]);
+        block.extend(["SADD queues list", "RPUSH list 0", "RPUSH list 1"].map(request));
+        assert_eq!(requests_of(&mut client, block).await.len(), KEYS + 2);
+    });
+}
+
+#[test]
+fn block_that_overwrites_and_pushes_tries_only_a_sample_and_the_keys_that_may_meet_a_limit() {
+    run(async |[mut client, ..], _| {
+        let mut block = for_each_key(&["SET # value EX 60"]);
+        requests_of(&mut client, block.clone()).await;
+        let others = ["HSET hash field new", "APPEND last tail", "RPUSH list a"];
+        let replaced = ["DEL fields", "HSET fields field new", "DEL set", "SADD set a"];
+        block.extend(others.into_iter().chain(replaced).map(request));
+        let requests = requests_of(&mut client, block).await;
+        let count = |filter: fn(&ExecuteRequest) -> bool| requests.iter().filter(|one| filter(one)).count();
+        let tried =
+            Vec::from_iter(requests.iter().filter(|one| is_check(one)).map(|one| one.key.to_string()));
+        assert_eq!(tried[WEIGHT_MAX..], ["hash", "last", "list"]);
+        assert_eq!(count(is_pledged), KEYS + 5);
+        let searches = count(|one| is_write(one) && !is_pledged(one));
+        assert!((WEIGHT_MAX..2 * WEIGHT_MAX).contains(&searches), "{searches}");
+    });
+}
+
+#[test]
+fn pledged_writes_pause_behind_a_backlog_of_confirmations() {
+    run(async |[mut client, ..], _| {
+        let deletes = (0..5 * KEYS).map(|key| request(&format!("DEL {key}")));
+        let requests = requests_of(&mut client, deletes.chain([request("RPUSH list a")]).collect()).await;
+        let first_confirmation = requests.iter().position(|one| one.request.only_confirms()).unwrap();
+        assert!(first_confirmation < requests.iter().rposition(is_pledged).unwrap());
+    });
+}
