@@ -56,7 +56,8 @@ impl Session {
         self.count_write(&request);
         let AllowedRequest { caller, keyspace, .. } = &request;
         let has_client = || !self.parted.is_cancelled();
-        let persistence = Persistence { has_client: Some(&has_client), ..persistence };
+        let persistence =
+            Persistence { has_client: persistence.has_client.or(Some(&has_client)), ..persistence };
         let result =
             self.store().execute_persistently(caller, keyspace, key, commands, start_by, persistence).await;
         self.record_result(&request, result, Instant::now())

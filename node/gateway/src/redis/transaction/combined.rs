@@ -109,7 +109,7 @@ async fn submit(
     let submission = Submission {
         caller: session.caller()?,
         ending: session.ending.clone(),
-        parted: session.parted.clone(),
+        parted: plan.give_up().clone(),
         is_move: matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element()),
         is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
         keyspace: session.keyspace()?,

@@ -7,6 +7,7 @@ use super::plan::Item;
 use crate::redis::session::Session;
 use anser_model::types::operation::ReplySize;
 use anser_proto::Tick;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The total weight of the running plans of a block.
@@ -15,6 +16,10 @@ pub(super) const WEIGHT_MAX: usize = 256;
 pub(super) const READ_WEIGHT: usize = 4;
 /// A plan weighs one more for each multiple of this size, which bounds the data in flight.
 const BYTES_PER_WEIGHT: usize = 32 << 10;
+
+/// Without its client, a pledged block destroys data only until its deadline has passed by this much. A later
+/// write could undo what the client has since written through another node.
+pub(super) const DEPARTURE_GRACE: Duration = Duration::from_secs(5);
 
 /// The weight of a plan with these items, from 1 to [`WEIGHT_MAX`].
 pub(super) fn weight(session: &Session, items: &[Item]) -> usize {
@@ -39,11 +44,18 @@ pub(super) struct Deadline<'a> {
     start_by: Instant,
     /// The end of the last stall of the process before the block.
     last_stall: Tick,
+    is_pledged: bool,
 }
 
 impl<'a> Deadline<'a> {
     pub(super) fn new(session: &'a Session, start_by: Instant) -> Deadline<'a> {
-        Deadline { session, start_by, last_stall: session.store().sockets().detector().last_end() }
+        let last_stall = session.store().sockets().detector().last_end();
+        Deadline { session, start_by, last_stall, is_pledged: false }
+    }
+
+    /// Lets the block continue without its client, as long as it advances.
+    pub(super) fn pledge(&mut self) {
+        self.is_pledged = true;
     }
 
     pub(super) fn start_by(&self) -> Instant {
@@ -53,7 +65,7 @@ impl<'a> Deadline<'a> {
     /// Starts the wait again, after a scan, or a plan of a block that has written. Not if the client may have
     /// given up, since its library then sends the block a second time.
     pub(super) fn extend(&mut self) {
-        if self.is_awaited() {
+        if self.is_awaited() || (self.is_pledged && Instant::now() < self.start_by + DEPARTURE_GRACE) {
             self.start_by = self.start_by.max(Instant::now() + self.session.store().config().wait_max);
         }
     }

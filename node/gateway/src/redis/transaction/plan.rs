@@ -18,6 +18,7 @@ use anser_script::Stop;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// How long an evaluation may continue once no request may start. It can then still succeed if it writes
 /// nothing.
@@ -155,6 +156,8 @@ pub(super) struct Plan<'a> {
     /// If its usual time has ended in a wait for locks: the time of its first attempt, which remains its
     /// priority. It then commits only while its client is connected.
     pub overdue_since: Option<Hlc>,
+    /// Set if every write in doubt is asked for until this is cancelled, even without a kept reply.
+    pub give_up: Option<&'a CancellationToken>,
 }
 
 impl<'a> Plan<'a> {
@@ -170,7 +173,13 @@ impl<'a> Plan<'a> {
             start_by,
             lock_wait: LOCK_WAIT,
             overdue_since: None,
+            give_up: None,
         }
+    }
+
+    /// Cancelled once nobody needs the outcome of a write in doubt any more.
+    pub(super) fn give_up(&self) -> &'a CancellationToken {
+        self.give_up.unwrap_or(&self.session.parted)
     }
 
     /// The time at which an evaluation is abandoned.

@@ -60,7 +60,14 @@ async fn send_guarded(
     let undo = KeyCommand::AllOrNothing { reply_bytes_max: plan.reply_bytes_max as u64 };
     let guards = needs_undo.then_some(undo).into_iter().chain(required.map(KeyCommand::Require));
     let request = guards.map(Command::Key).chain(commands).collect();
-    let persistence = Persistence { may_keep_reply: keeps_reply, ..Persistence::after(start_by) };
+    let has_client = || !plan.give_up().is_cancelled();
+    let persistence = Persistence {
+        abandoned: plan.give_up,
+        has_client: Some(&has_client),
+        may_keep_reply: keeps_reply,
+        is_always_awaited: plan.give_up.is_some(),
+        ..Persistence::after(start_by)
+    };
     let replies = session.execute_persistently(key.clone(), request, start_by, persistence).await?;
     for reply in &replies {
         match reply {

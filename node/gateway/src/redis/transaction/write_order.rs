@@ -126,22 +126,26 @@ impl WriteOrder {
         keys.map(place).collect()
     }
 
+    /// Whether a block that is too large for a transaction adds only to strings and hashes, and so queues no
+    /// job. It must neither pay further rounds for each key, nor wait on full disks.
+    pub(super) fn is_bulk_load<'a>(self, keys: impl Iterator<Item = KeyItems<'a>>) -> bool {
+        let mut adding = keys.filter(KeyItems::may_add).peekable();
+        self == WriteOrder::QueuesLast && adding.peek().is_some() && !adding.any(|key| key.may_push())
+    }
+
     /// The phases from the first that may remove or overwrite data, if another key must still gain data from
     /// then on. The block may be moving that data. `phases` has the phase of each key.
-    ///
-    /// A block that adds only to strings and hashes queues no job. It is usually a bulk load, which must
-    /// neither pay further rounds for each key nor wait on full disks.
+    /// A [bulk load](WriteOrder::is_bulk_load) has none.
     pub(super) fn exposed_phases<'a>(
         self,
         keys: impl Iterator<Item = KeyItems<'a>> + Clone,
         phases: &[WritePhase],
     ) -> Option<Range<WritePhase>> {
-        let keys = keys.zip(phases.iter().copied()).enumerate();
-        let keys = keys.filter(|(_, (_, phase))| *phase != WritePhase::NewKeys);
-        let may_push = keys.clone().any(|(_, (key, phase))| phase >= WritePhase::Scripts && key.may_add());
-        if self == WriteOrder::Concurrent || !may_push {
+        if self == WriteOrder::Concurrent || self.is_bulk_load(keys.clone()) {
             return None;
         }
+        let keys = keys.zip(phases.iter().copied()).enumerate();
+        let keys = keys.filter(|(_, (_, phase))| *phase != WritePhase::NewKeys);
         let removing = keys.clone().filter(|(_, (key, _))| key.may_remove() || key.positions.has_overwrite);
         let (remover, (_, first)) = removing.min_by_key(|(_, (_, phase))| *phase)?;
         let mut others = keys.filter(|(position, _)| *position != remover);
@@ -153,6 +157,16 @@ impl WriteOrder {
 impl KeyItems<'_> {
     pub(super) fn may_add(&self) -> bool {
         self.positions.last_addition.is_some()
+    }
+
+    /// Whether the items may add to a queue.
+    pub(super) fn may_push(&self) -> bool {
+        self.may_add() && self.items.iter().any(|item| earliest_phase(item) >= WritePhase::Scripts)
+    }
+
+    /// Whether a command removes data. A script may do so too.
+    pub(super) fn has_removal(&self) -> bool {
+        self.positions.first_removal.is_some()
     }
 
     pub(super) fn only_adds(&self) -> bool {
@@ -169,8 +183,7 @@ impl KeyItems<'_> {
     }
 
     fn may_remove(&self) -> bool {
-        self.positions.first_removal.is_some()
-            || self.items.iter().any(|item| item.is_script() && item.may_write())
+        self.has_removal() || self.items.iter().any(|item| item.is_script() && item.may_write())
     }
 
     fn only_removes(&self) -> bool {

@@ -4,7 +4,8 @@
 //! dropped (I-64). A failure of one key fails the whole block, unless that would drop the data that another
 //! key has handed over (I-320).
 
-use super::{Answers, Share, Shares, pledge};
+use super::pledge::{self, PlanRole};
+use super::{Answers, Share, Shares};
 use crate::cause::Cause;
 use crate::redis::outcome::JointResult;
 use crate::redis::session::{Session, Watched};
@@ -33,6 +34,9 @@ enum Terms {
     Plain,
     /// A plan whose key exists has no effect, and gets no answers.
     IfAbsent,
+    /// The plans that add data outwait an outage, after a first wave of plain ones has ended with a write. An
+    /// earlier outage thus fails the block at once.
+    Load,
     /// See [`pledge`].
     Pledged,
 }
@@ -86,6 +90,7 @@ impl Shares<'_> {
         if self.watched.is_empty() && order.exposed_phases(keys.clone(), &phases).is_some() {
             Box::pin(self.write_new_keys(&mut all, &mut phases, progress, &mut deadline)).await?;
         }
+        let usual_terms = if order.is_bulk_load(keys.clone()) { Terms::Load } else { Terms::Plain };
         let pledged = order.exposed_phases(keys, &phases);
         for phase in WritePhase::ALL {
             if pledged.as_ref().is_some_and(|pledged| pledged.start == phase)
@@ -95,7 +100,7 @@ impl Shares<'_> {
                         .await
             {
                 if !failure.is_refusal() {
-                    progress.parts.record::<()>(false, Err(failure.into()));
+                    progress.record_failure(failure, FailureKind::Fatal);
                     break;
                 }
                 withheld = Some(progress.refusal.insert(failure.into()).clone());
@@ -113,12 +118,15 @@ impl Shares<'_> {
             let is_first_removal = !has_removed && phase == WritePhase::LeadingDeletes && !due.is_empty();
             // A stopping node may not have the time for the additions.
             if is_pledged && is_first_removal && self.session.service.clients.is_stopping() {
-                progress.parts.record::<()>(false, Err(StoreError::NotReady));
+                progress.record_failure(StoreError::NotReady.into(), FailureKind::Fatal);
                 break;
             }
+            if is_pledged {
+                deadline.pledge();
+            }
             self.session.client.set_pledged(is_pledged);
-            self.session.has_patient_block.set(is_pledged);
-            let terms = if is_pledged { Terms::Pledged } else { Terms::Plain };
+            let terms = if is_pledged { Terms::Pledged } else { usual_terms };
+            self.session.has_patient_block.set(terms != Terms::Plain);
             let flow = self.commit_phase(due, terms, progress, &mut deadline).await;
             self.session.has_patient_block.set(false);
             let has_stopped = flow?.is_break();
@@ -176,7 +184,7 @@ impl Shares<'_> {
     /// Runs the plans of some shares. A reply's size is unknown beforehand, so the plans that start together
     /// borrow the free room in proportion to their weights. A plan that exceeds its part has no effect.
     ///
-    /// After a failure that is no refusal, it starts no further plan. It awaits the running ones, since the
+    /// After a fatal failure, it starts no further plan. It awaits the running ones, since the
     /// block's error depends on whether one of them has written. It then breaks, as it does for a full reply.
     async fn commit_phase(
         &self,
@@ -191,12 +199,15 @@ impl Shares<'_> {
         let mut free_weight = WEIGHT_MAX;
         let mut is_full = false;
         let mut existing_keys = 0;
+        let mut is_first_wave = terms == Terms::Load;
         let is_pledged = terms == Terms::Pledged;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         // A checked addition has its own room.
         let has_room = |share: &Share| is_pledged && share.key_items().may_add();
         loop {
-            let starting = if progress.parts.has_failed() || existing_keys >= EXISTING_KEYS_MAX {
+            is_first_wave &= !(running.is_empty() && progress.parts.has_written());
+            let is_held = existing_keys >= EXISTING_KEYS_MAX || (is_first_wave && !running.is_empty());
+            let starting = if progress.parts.has_failed() || is_held {
                 Vec::new()
             } else {
                 take_next(&mut waiting, &mut postponed, free_weight, |share| !is_full || has_room(share))
@@ -205,6 +216,7 @@ impl Shares<'_> {
             let weight: usize = starting.iter().map(|(share, _)| share.weight).sum();
             let room_bytes_per_weight = progress.free_bytes / weight.max(1);
             let start_by = deadline.start_by();
+            let terms = if is_first_wave { Terms::Plain } else { terms };
             free_weight -= weight;
             for (share, place) in starting {
                 let room_bytes =
@@ -240,18 +252,11 @@ impl Shares<'_> {
                 Err(failure) if failure.lacks_room() && !attempt.is_alone => {
                     postponed.push_back((share, place))
                 }
-                // No addition depends on a key that is only read.
-                Err(failure) if failure.is_refusal() || (is_pledged && !share.may_write()) => {
+                Err(failure) => {
                     // With ample room, the plan has met a limit of its own, which says nothing about others.
                     is_full |= failure.lacks_room() && attempt.room_bytes < ample_bytes;
-                    let error = StoreError::from(failure);
-                    progress.refusal.get_or_insert_with(|| error.clone());
-                    *place = Some(Err(error));
-                }
-                Err(failure) => {
-                    let error = StoreError::from(failure);
-                    progress.parts.record::<()>(false, Err(error.clone()));
-                    *place = Some(Err(error));
+                    let kind = FailureKind::of(&failure, share, is_pledged);
+                    *place = Some(Err(progress.record_failure(failure, kind)));
                 }
             }
         }
@@ -283,9 +288,14 @@ impl Shares<'_> {
             ..Plan::new(self.session, &share.items, start_by)
         };
         let key = share.key.as_ref();
-        let verdict = match is_pledged {
-            true => Box::pin(pledge::fulfil(plan, key, share.key_items().may_add())).await?,
-            false => commit::on_key(&plan, key).await?,
+        let role = match terms {
+            Terms::Pledged => Some(PlanRole::of(share.key_items())),
+            Terms::Load => share.key_items().may_add().then_some(PlanRole::Load),
+            Terms::Plain | Terms::IfAbsent => None,
+        };
+        let verdict = match role {
+            Some(role) => Box::pin(pledge::fulfil(plan, key, role)).await?,
+            None => commit::on_key(&plan, key).await?,
         };
         match verdict {
             // A request that only reads is sent without its room, since it can be refused afterwards.
@@ -295,6 +305,31 @@ impl Shares<'_> {
                 Err(Failure::Refused(Refusal::Replies))
             }
             verdict => Ok(verdict),
+        }
+    }
+}
+
+/// What the failure of a plan means for its block.
+#[derive(Clone, Copy)]
+enum FailureKind {
+    /// It has had no effect, and the other plans of its phase continue.
+    Refusal,
+    /// Like a refusal, but it may have had an effect.
+    Tolerated,
+    /// No further plan starts.
+    Fatal,
+}
+
+impl FailureKind {
+    fn of(failure: &Failure, share: &Share, is_pledged: bool) -> FailureKind {
+        // No addition depends on a key that is only read.
+        if failure.is_refusal() || (is_pledged && !share.may_write()) {
+            FailureKind::Refusal
+        } else if is_pledged && PlanRole::of(share.key_items()).is_dispensable() {
+            // The pushes must follow the removals that have run, and depend on no other.
+            FailureKind::Tolerated
+        } else {
+            FailureKind::Fatal
         }
     }
 }
@@ -333,6 +368,18 @@ fn take_next<'a>(
 }
 
 impl Progress {
+    /// Records a failure, and returns its error.
+    fn record_failure(&mut self, failure: Failure, kind: FailureKind) -> StoreError {
+        let error = StoreError::from(failure);
+        match kind {
+            FailureKind::Refusal => _ = self.refusal.get_or_insert_with(|| error.clone()),
+            // The block's error must not deny a write in doubt.
+            FailureKind::Tolerated => _ = self.parts.record(error.is_unknown(), Ok(())),
+            FailureKind::Fatal => _ = self.parts.record::<()>(false, Err(error.clone())),
+        }
+        error
+    }
+
     /// Accounts for the answers of a share. Returns whether they have fitted the free room. A single write
     /// with a short reply is sent without its room, and so may exceed it.
     fn record_commit(
@@ -373,8 +420,12 @@ impl Progress {
     }
 }
 
+/// Whether a share has removed data, or is a removal with an unknown outcome.
 fn removed_data((share, answers): (&Share, &Answers)) -> bool {
-    answers.as_ref().is_ok_and(|answers| share.key_items().has_removed(answers.as_slice()))
+    match answers {
+        Ok(answers) => share.key_items().has_removed(answers.as_slice()),
+        Err(error) => error.is_unknown() && share.key_items().has_removal(),
+    }
 }
 
 /// Whether a share has made its writes, or has none.

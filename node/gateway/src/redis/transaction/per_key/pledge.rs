@@ -2,78 +2,191 @@
 //!
 //! If such a block also pushes, it may be moving jobs, and has then destroyed their only stored copy. Its
 //! phases are *pledged* from the first that may destroy data to the last that may add data. Once one of them
-//! has certainly removed data, the keys that only gain data run even after the refusal of another key.
+//! may have removed data, the keys that only gain data run even after the refusal of another key.
 //!
 //! Invariant (I-333): the first pledged phase starts only after the remaining additions have passed their
 //! [`check`]. From then on, no outage, full disk or full collection ends them while its client is connected.
+//! A client's departure alone does not end them either, since it may only have timed out.
 
 mod check;
 
 use crate::cause::Cause;
+use crate::redis::session::Session;
 use crate::redis::transaction::commit;
 use crate::redis::transaction::failure::Failure;
-use crate::redis::transaction::plan::{Plan, Verdict};
-use crate::store::{BULK_TIMEOUT, StoreError};
+use crate::redis::transaction::pace::DEPARTURE_GRACE;
+use crate::redis::transaction::plan::{Item, Plan, Verdict};
+use crate::redis::transaction::write_order::KeyItems;
+use crate::store::{BULK_TIMEOUT, PERSISTENCE, StoreError};
 use anser_evaluator::Refusal;
 use anser_model::Key;
 use anser_model::types::operation::Rejection;
 use anser_script::Stop;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
 
+const LOG_TARGET: &str = "anser_gateway::transaction";
 /// The pause after an attempt without effect.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The time of an attempt doubles until it exceeds this.
 const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
+/// How long a push outwaits an outage without its client. Later writes of the block's keys wait behind it.
+const PUSH_GRACE: Duration = Duration::from_secs(60);
 
-/// Commits a plan. After a failure that had no effect and may pass, it tries again until its client leaves.
-/// `is_checked` tells whether the plan has passed the [`check`] of the additions.
-pub(super) async fn fulfil(
-    mut plan: Plan<'_>,
-    key: Option<&Key>,
-    is_checked: bool,
-) -> Result<Verdict, Failure> {
-    let session = plan.session;
+/// What a plan does for its block. That decides which failures it outwaits, and for how long.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PlanRole {
+    /// It belongs to a bulk load that has begun, which has no pledge. It outwaits only outages.
+    Load,
+    /// It writes a string or a hash, on which the pushes may depend.
+    Overwrite,
+    /// It adds no data.
+    Removal,
+    /// It removes elements from a queue, and adds others.
+    Replacement,
+    /// It adds elements to a queue, or is a script that may do so.
+    Push,
+}
+
+impl PlanRole {
+    /// The role of a key in a pledged phase.
+    pub(super) fn of(key: KeyItems<'_>) -> PlanRole {
+        match (key.may_add(), key.may_push(), key.has_removal()) {
+            (false, ..) => PlanRole::Removal,
+            (true, false, _) => PlanRole::Overwrite,
+            // The script may write a job, and not its ID.
+            (true, true, true) if key.items.iter().any(Item::is_script) => PlanRole::Overwrite,
+            (true, true, true) => PlanRole::Replacement,
+            (true, true, false) => PlanRole::Push,
+        }
+    }
+
+    /// Whether the pushes run although the plan has failed.
+    pub(super) fn is_dispensable(self) -> bool {
+        matches!(self, PlanRole::Removal | PlanRole::Replacement)
+    }
+
+    /// Whether the plan has passed the [`check`] of the additions.
+    fn is_checked(self) -> bool {
+        !matches!(self, PlanRole::Load | PlanRole::Removal)
+    }
+
+    /// The time at which a plan gives up whose client has just left.
+    fn gives_up_at(self, start_by: Instant) -> Instant {
+        match self {
+            PlanRole::Load => start_by + PERSISTENCE,
+            PlanRole::Overwrite | PlanRole::Removal | PlanRole::Replacement => start_by + DEPARTURE_GRACE,
+            PlanRole::Push => Instant::now() + PUSH_GRACE,
+        }
+    }
+}
+
+/// Commits a plan, and outwaits the failures that may pass.
+pub(super) async fn fulfil(plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result<Verdict, Failure> {
+    let Plan { session, start_by, .. } = plan;
     // Each commit leaves a confirmation. A full queue of them would discard those of other clients' pops.
-    if session.store().are_confirmations_backlogged() {
+    if role != PlanRole::Load && session.store().are_confirmations_backlogged() {
         sleep(RETRY_PAUSE).await;
     }
+    let give_up = CancellationToken::new();
+    let end_grace = async {
+        session.parted.cancelled().await;
+        sleep_until(role.gives_up_at(start_by)).await;
+        give_up.cancel();
+        std::future::pending().await
+    };
+    let result = tokio::select! {
+        // After a pause of the node, a plan whose time is over must not make a further attempt first.
+        biased;
+        result = end_grace => result,
+        result = repeat(Plan { give_up: Some(&give_up), ..plan }, key, role) => result,
+    };
+    if let Err(failure) = &result
+        && role.is_checked()
+        && session.parted.is_cancelled()
+    {
+        report_abandoned(session, failure);
+    }
+    result
+}
+
+/// Tries again after each failure that had no effect and may pass.
+async fn repeat(mut plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result<Verdict, Failure> {
+    let session = plan.session;
     let began = Instant::now();
     let mut wait = session.store().config().wait_max;
     loop {
         let failure = match commit::on_key(&plan, key).await {
-            Err(failure) if may_pass(&failure) => failure,
-            Err(failure) if is_checked && may_be_drained(&failure, began) => failure,
+            Err(failure) if may_pass(session, role, &failure, began) => failure,
             result => return result,
         };
-        sleep(RETRY_PAUSE).await;
+        plan.give_up().run_until_cancelled(sleep(RETRY_PAUSE)).await;
         let may_have_left = session.is_end_hidden.get() && began.elapsed() >= HIDDEN_END_WAIT_MAX;
-        if session.parted.is_cancelled() || may_have_left {
+        if plan.give_up().is_cancelled() || may_have_left {
             return Err(failure);
         }
-        // A plan with many scripts would run out of the same time in every attempt.
-        if failure == Failure::Store(StoreError::WaitedTooLong) && wait < DOUBLED_WAIT_MAX {
-            wait *= 2;
-        }
+        wait = wait_after(&failure, wait);
         plan.start_by = Instant::now() + wait;
     }
 }
 
-fn may_pass(failure: &Failure) -> bool {
-    match failure {
-        Failure::Store(error) => error.is_temporary() || error.cause() == Cause::DiskFull,
-        Failure::Stopped(stop) => *stop == Stop::Busy,
-        Failure::Refused(_) | Failure::TooLarge(_) => false,
+/// The time of the next attempt. A plan with many scripts would run out of the same time in every attempt.
+fn wait_after(failure: &Failure, wait: Duration) -> Duration {
+    let needs_more = *failure == Failure::Store(StoreError::WaitedTooLong) && wait < DOUBLED_WAIT_MAX;
+    if needs_more { wait * 2 } else { wait }
+}
+
+/// Tells the operator what no client is left to hear.
+#[cold]
+fn report_abandoned(session: &Session, failure: &Failure) {
+    const WHAT: &str =
+        "gave up a large MULTI block whose client has left; the data that it was moving may be lost";
+    if let Some(suppressed) = session.service.warnings.admit(WHAT) {
+        let address = session.client.address;
+        let error = StoreError::from(failure.clone());
+        tracing::warn!(target: LOG_TARGET, %address, suppressed, "{WHAT}: {error}");
     }
 }
 
-/// Whether a collection has grown since its check, and its consumers or its flush may shrink it again.
-fn may_be_drained(failure: &Failure, began: Instant) -> bool {
+fn is_transient(failure: &Failure) -> bool {
+    matches!(failure, Failure::Store(error) if error.is_temporary())
+        || *failure == Failure::Stopped(Stop::Busy)
+}
+
+/// Whether a plan that `began` at this time tries again after a failure.
+fn may_pass(session: &Session, role: PlanRole, failure: &Failure, began: Instant) -> bool {
+    // The writes of a client that has left hold up the pops that would make room.
+    let waits_for_room = role != PlanRole::Load && !session.parted.is_cancelled();
     match failure {
-        Failure::Refused(Refusal::Rejected(Rejection::PagedTooLarge)) => true,
-        Failure::Refused(Refusal::Rejected(Rejection::TooManyElements)) => began.elapsed() < BULK_TIMEOUT,
-        _ => false,
+        Failure::Store(error) if error.cause() == Cause::DiskFull => waits_for_room,
+        // The collection has grown since its check. Its consumers or its flush may shrink it again.
+        Failure::Refused(Refusal::Rejected(why)) if role.is_checked() => match why {
+            Rejection::PagedTooLarge => waits_for_room,
+            Rejection::TooManyElements => began.elapsed() < BULK_TIMEOUT,
+            _ => false,
+        },
+        // Its client may read the earlier replies only after it has sent further commands.
+        _ if role == PlanRole::Load && session.is_backlogged.get() => false,
+        _ => is_transient(failure),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, StoreError, wait_after};
+
+    #[test]
+    fn only_an_attempt_that_has_run_out_of_time_doubles_it() {
+        let cases = [
+            (StoreError::WaitedTooLong, 2, 4),
+            (StoreError::WaitedTooLong, 512, 512),
+            (StoreError::DiskFull, 2, 2),
+        ];
+        for (error, seconds, expected) in cases {
+            assert_eq!(wait_after(&error.into(), Duration::from_secs(seconds)).as_secs(), expected);
+        }
     }
 }

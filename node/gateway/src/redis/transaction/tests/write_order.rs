@@ -1,5 +1,6 @@
 //! A block that is too large for a transaction never queues the ID of a job that it has not stored.
 
+mod departures;
 mod pledges;
 mod rounds;
 
@@ -257,7 +258,7 @@ fn pushes_follow_a_leading_delete_although_another_one_is_refused() {
 }
 
 #[test]
-fn push_after_a_leading_delete_ends_once_its_client_has_left() {
+fn push_on_full_disks_ends_once_its_client_has_left() {
     let began = Rc::new(Cell::new(None));
     let first_push = began.clone();
     let fault = move |execute: &ExecuteRequest| {

@@ -5,7 +5,7 @@
 //!
 //! Invariant: no value changes.
 
-use super::RETRY_PAUSE;
+use super::{RETRY_PAUSE, is_transient};
 use crate::redis::session::Session;
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
@@ -23,7 +23,6 @@ use anser_model::types::operation::{
 };
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
 use anser_proto::drivers::transaction::fitting;
-use anser_script::Stop;
 use futures_util::future::join_all;
 use std::collections::VecDeque;
 use tokio::time::{Instant, sleep};
@@ -180,11 +179,6 @@ async fn try_out(plan: &mut Plan<'_>, key: &Key, mut commands: &[Command]) -> Re
         }
     }
     Ok(())
-}
-
-fn is_transient(failure: &Failure) -> bool {
-    matches!(failure, Failure::Store(error) if error.is_temporary())
-        || *failure == Failure::Stopped(Stop::Busy)
 }
 
 /// Pauses after a `failure`, and gives the plan more time. Returns the failure if it is the last.

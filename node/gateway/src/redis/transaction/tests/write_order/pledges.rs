@@ -3,7 +3,7 @@
 use super::super::threads::{Fault, run, run_with_faults, run_with_service};
 use super::super::{Client, Request, Setup, eval, is_error, request};
 use super::{is_check, is_pledged, is_write, moving_block, written_keys};
-use anser_model::types::operation::Rejection;
+use anser_model::types::operation::{Command, Rejection};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -254,7 +254,9 @@ fn failure_of_a_key_that_is_only_read_does_not_separate_an_overwrite_from_its_ad
     };
     run_with_faults(fault, async |[mut client, ..], _| {
         client.run("SET slot job").await;
-        let block = ["GET unreadable", "SET slot moved", "RPUSH list job"].map(request);
+        // The overwrite is so large that it starts only after the read has failed.
+        let overwrite = format!("SET slot {}", "x".repeat(9 << 20));
+        let block = ["GET unreadable", &overwrite, "RPUSH list job"].map(request);
         let Frame::Array(replies) = client.exec(block.into_iter().chain(padding())).await else {
             panic!("the block has no single replies")
         };
@@ -283,14 +285,17 @@ fn failed_write_of_a_new_key_withholds_the_overwrites() {
 }
 
 #[test]
-fn addition_that_needs_more_than_the_usual_time_gets_it() {
-    run(async |[mut client, ..], _| {
-        client.run("RPUSH source a").await;
-        client.fake.delay.set(Duration::from_millis(900));
-        let pushes = (0..3000).map(|_| request("RPUSH list a"));
-        let jobs = ["a", "b"].map(|job| request(&format!("SET {job} {}", "x".repeat(9 << 20))));
-        client.exec([request("DEL source")].into_iter().chain(jobs).chain(pushes)).await;
-        assert_eq!(client.run("LLEN list").await, Frame::Integer(3000));
+fn pop_without_a_pledge_learns_its_result_after_an_outage() {
+    let mut began = None;
+    let fault = move |execute: &ExecuteRequest| {
+        let is_pop = execute.request.commands.iter().any(Command::hands_over_data);
+        (is_pop && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(20))
+            .then_some(Fault::LostReply)
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("RPUSH source a b").await;
+        let reply = client.exec([request("LPOP source")].into_iter().chain(padding())).await;
+        assert!(matches!(&reply, Frame::Array(all) if all[0] == Frame::bulk("a")));
     });
 }
 

@@ -1,0 +1,150 @@
+//! A large block that is moving jobs loses none merely because its client has timed out.
+
+use super::super::threads::{Fault, run, run_with_faults};
+use super::super::{Client, Request, eval, request};
+use super::is_pledged;
+use anser_proto::client::Failure;
+use anser_proto::consensus::limits::KEYS_MAX;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const FAULTS: [fn() -> Fault; 2] =
+    [|| Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }), || Fault::LostReply];
+const LAST_JOB: usize = KEYS_MAX - 1;
+
+/// Stores jobs, and returns a block that destroys each with a command such as `DEL #`, and pushes its copy.
+async fn prepare_move(client: &mut Client<'_>, destruction: &str) -> Vec<Request> {
+    client.exec((0..=KEYS_MAX).map(|job| request(&format!("SET {job} job")))).await;
+    let moves =
+        (0..KEYS_MAX).map(|job| [destruction.replace('#', &job.to_string()), format!("RPUSH list {job}")]);
+    moves.flatten().map(|line| request(&line)).collect()
+}
+
+/// Sends a block, leaves before its reply, and waits until the node has ended the block.
+async fn leave_during(mut client: Client<'_>, block: Vec<Request>) {
+    assert!(timeout(Duration::from_secs(15), client.exec(block)).await.is_err());
+    drop(client);
+    sleep(Duration::from_secs(95)).await;
+}
+
+/// An outage that begins with the pledged write of this key.
+fn outage(
+    key: &'static str,
+    seconds: u64,
+    fault: fn() -> Fault,
+) -> impl FnMut(&ExecuteRequest) -> Option<Fault> {
+    let mut began: Option<Instant> = None;
+    move |execute| {
+        if execute.key.as_bytes() == key && is_pledged(execute) {
+            began.get_or_insert_with(Instant::now);
+        }
+        began.is_some_and(|began| began.elapsed() < Duration::from_secs(seconds)).then(fault)
+    }
+}
+
+#[test]
+fn slow_block_completes_after_its_client_has_left() {
+    for destruction in ["DEL #", "SET # moved"] {
+        run(async |[mut client, mut other, ..], _| {
+            client.run("SADD scheduled job").await;
+            let mut block = prepare_move(&mut client, destruction).await;
+            block.push(request("SREM scheduled job"));
+            client.fake.delay.set(Duration::from_millis(300));
+            leave_during(client, block).await;
+            assert_eq!(other.run("LLEN list").await, Frame::Integer(KEYS_MAX as i64), "{destruction}");
+            assert_ne!(other.run(&format!("GET {LAST_JOB}")).await, Frame::bulk("job"), "{destruction}");
+            assert_eq!(other.run("SCARD scheduled").await, Frame::Integer(0), "{destruction}");
+        });
+    }
+}
+
+#[test]
+fn outage_without_the_client_ends_the_deletes_but_not_the_pushes() {
+    for (first_key, fault) in [("0", FAULTS[1]), ("500", FAULTS[0]), ("500", FAULTS[1])] {
+        run_with_faults(outage(first_key, 50, fault), async |[mut client, mut other, ..], _| {
+            let block = prepare_move(&mut client, "DEL #").await;
+            leave_during(client, block).await;
+            assert_eq!(other.run("LLEN list").await, Frame::Integer(KEYS_MAX as i64), "{first_key}");
+            assert_eq!(other.run(&format!("GET {LAST_JOB}")).await, Frame::bulk("job"), "{first_key}");
+        });
+    }
+}
+
+#[test]
+fn failed_replacement_stops_no_push() {
+    let mut began: Option<Instant> = None;
+    let fault = move |execute: &ExecuteRequest| {
+        let is_down = is_pledged(execute)
+            && execute.key.as_bytes() != "source"
+            && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(30);
+        is_down.then(FAULTS[0])
+    };
+    run_with_faults(fault, async |[mut client, mut other, ..], _| {
+        client.run("SET source job").await;
+        // The replacement is so large that it runs alone.
+        let large = "x".repeat(9 << 20);
+        let lines =
+            ["DEL source", "DEL list", &format!("RPUSH list {large}"), "XADD stream MAXLEN 9 * job a"];
+        let block = lines.into_iter().chain([format!("SET large {large}").as_str()]).map(request).collect();
+        leave_during(client, block).await;
+        assert_eq!(other.run("XLEN stream").await, Frame::Integer(1));
+        assert_eq!(other.run("EXISTS source list").await, Frame::Integer(0));
+    });
+}
+
+#[test]
+fn failed_script_of_a_deleted_key_withholds_the_pushes() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "job" && is_pledged(execute))
+            .then_some(Fault::Refusal(Failure::NotAllowed))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        // Virtual time would jump to the next timeout whenever a script runs on its thread.
+        tokio::time::resume();
+        client.run("SET source job").await;
+        let large = ["a", "b"].map(|key| request(&format!("SET {key} {}", "x".repeat(9 << 20))));
+        let script = eval("return redis.call('SET', KEYS[1], 'data')", "1 job");
+        let moving = [request("DEL source"), request("DEL job"), script, request("RPUSH list job")];
+        client.exec(moving.into_iter().chain(large)).await;
+        assert_eq!(client.run("EXISTS source job list").await, Frame::Integer(0));
+    });
+}
+
+#[test]
+fn push_without_its_client_gives_up_in_a_long_outage() {
+    run_with_faults(outage("500", 100, FAULTS[0]), async |[mut client, mut other, ..], _| {
+        let block = prepare_move(&mut client, "DEL #").await;
+        leave_during(client, block).await;
+        assert_eq!(other.run("RPUSH list later").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn bulk_load_that_has_begun_outwaits_an_outage() {
+    for fault in FAULTS {
+        let mut began: Option<Instant> = None;
+        let midway = move |execute: &ExecuteRequest| {
+            if execute.key.as_bytes() == "500" {
+                began.get_or_insert_with(Instant::now);
+            }
+            began.is_some_and(|began| began.elapsed() < Duration::from_secs(20)).then(fault)
+        };
+        run_with_faults(midway, async |[mut client, ..], _| {
+            let reply = client.exec((0..=KEYS_MAX).map(|key| request(&format!("INCR {key}")))).await;
+            assert!(reply == Frame::Array(vec![Frame::Integer(1); KEYS_MAX + 1]));
+        });
+    }
+}
+
+#[test]
+fn bulk_load_fails_without_effect_if_the_outage_precedes_it() {
+    run_with_faults(
+        |_| Some(FAULTS[0]()),
+        async |[mut client, ..], _| {
+            let reply = client.exec((0..=KEYS_MAX).map(|key| request(&format!("INCR {key}")))).await;
+            assert!(super::is_error(&reply, "NOREPLICAS"), "{reply:?}");
+        },
+    );
+}
