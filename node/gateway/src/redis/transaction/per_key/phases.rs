@@ -34,8 +34,8 @@ enum Terms {
     Plain,
     /// A plan whose key exists has no effect, and gets no answers.
     IfAbsent,
-    /// The plans that add data outwait an outage, after a first wave of plain ones has ended with a write. An
-    /// earlier outage thus fails the block at once.
+    /// The plans outwait an outage, after a first wave of plain ones has ended with a write. An earlier
+    /// outage thus fails the block at once.
     Load,
     /// See [`pledge`].
     Pledged,
@@ -257,6 +257,9 @@ impl Shares<'_> {
                     is_full |= failure.lacks_room() && attempt.room_bytes < ample_bytes;
                     let kind = FailureKind::of(&failure, share, is_pledged);
                     *place = Some(Err(progress.record_failure(failure, kind)));
+                    if kind == FailureKind::Tolerated {
+                        [&mut waiting, &mut postponed].into_iter().for_each(keep_only_pushes);
+                    }
                 }
             }
         }
@@ -290,7 +293,7 @@ impl Shares<'_> {
         let key = share.key.as_ref();
         let role = match terms {
             Terms::Pledged => Some(PlanRole::of(share.key_items())),
-            Terms::Load => share.key_items().may_add().then_some(PlanRole::Load),
+            Terms::Load => Some(PlanRole::Load),
             Terms::Plain | Terms::IfAbsent => None,
         };
         let verdict = match role {
@@ -310,11 +313,11 @@ impl Shares<'_> {
 }
 
 /// What the failure of a plan means for its block.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum FailureKind {
     /// It has had no effect, and the other plans of its phase continue.
     Refusal,
-    /// Like a refusal, but it may have had an effect.
+    /// It may have had an effect. Only the pushes of its phase continue.
     Tolerated,
     /// No further plan starts.
     Fatal,
@@ -365,6 +368,17 @@ fn take_next<'a>(
         }
     }
     taken
+}
+
+/// Gives the other shares an error instead of running them. Each would wait as long as the one that failed.
+fn keep_only_pushes(shares: &mut VecDeque<Pending<'_>>) {
+    shares.retain_mut(|(share, place)| {
+        let is_push = PlanRole::of(share.key_items()) == PlanRole::Push;
+        if !is_push {
+            **place = Some(Err(StoreError::refused(Cause::Overloaded, NOT_RUN_AFTER_FAILURE)));
+        }
+        is_push
+    });
 }
 
 impl Progress {

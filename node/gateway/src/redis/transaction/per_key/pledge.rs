@@ -29,7 +29,7 @@ use tokio_util::sync::CancellationToken;
 const LOG_TARGET: &str = "anser_gateway::transaction";
 /// The pause after an attempt without effect.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// The time of an attempt doubles until it exceeds this.
+/// The time of an attempt with scripts doubles until it exceeds this.
 const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -128,7 +128,9 @@ async fn repeat(mut plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result
         if plan.give_up().is_cancelled() || may_have_left {
             return Err(failure);
         }
-        wait = wait_after(&failure, wait);
+        if plan.items.iter().any(Item::is_script) {
+            wait = wait_after(&failure, wait);
+        }
         plan.start_by = Instant::now() + wait;
     }
 }

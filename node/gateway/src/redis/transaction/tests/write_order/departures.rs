@@ -73,6 +73,20 @@ fn outage_without_the_client_ends_the_deletes_but_not_the_pushes() {
 }
 
 #[test]
+fn failed_delete_ends_the_other_deletes() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "500" && is_pledged(execute))
+            .then_some(Fault::Refusal(Failure::NotAllowed))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = prepare_move(&mut client, "DEL #").await;
+        client.exec(block).await;
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(KEYS_MAX as i64));
+        assert_eq!(client.run(&format!("GET {LAST_JOB}")).await, Frame::bulk("job"));
+    });
+}
+
+#[test]
 fn failed_replacement_stops_no_push() {
     let mut began: Option<Instant> = None;
     let fault = move |execute: &ExecuteRequest| {
@@ -132,8 +146,10 @@ fn bulk_load_that_has_begun_outwaits_an_outage() {
             began.is_some_and(|began| began.elapsed() < Duration::from_secs(20)).then(fault)
         };
         run_with_faults(midway, async |[mut client, ..], _| {
-            let reply = client.exec((0..=KEYS_MAX).map(|key| request(&format!("INCR {key}")))).await;
-            assert!(reply == Frame::Array(vec![Frame::Integer(1); KEYS_MAX + 1]));
+            let lines = (0..KEYS_MAX).flat_map(|key| [format!("INCR {key}"), format!("EXISTS absent{key}")]);
+            let reply = client.exec(lines.map(|line| request(&line))).await;
+            let expected = (0..KEYS_MAX).flat_map(|_| [1, 0]).map(Frame::Integer);
+            assert!(reply == Frame::Array(expected.collect()));
         });
     }
 }
