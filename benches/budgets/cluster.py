@@ -1,5 +1,6 @@
 """Starts three nodes under callgrind, on loopback."""
 
+import subprocess
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -14,6 +15,7 @@ from resp import Connection
 import callgrind
 from failure import Failure
 from preload import Preload
+from rows import DATABASES
 
 SERVES_WITHIN_S = 300
 # Nodes avoid a peer that was slow to start. They must stop doing so before their clocks slow down.
@@ -28,7 +30,7 @@ class Cluster(NamedTuple):
 
 def accepts_writes(node: callgrind.Program, port: int) -> bool:
     node.check_running()
-    for database in servers.DATABASES.values():
+    for database in DATABASES.values():
         with closing(Connection(port, database)) as connection:
             if connection.call("SET", "probe", "value").is_error:
                 return False
@@ -37,16 +39,19 @@ def accepts_writes(node: callgrind.Program, port: int) -> bool:
 
 @contextmanager
 def running(anser: Path, directory: Path, preload: Preload) -> Iterator[Cluster]:
-    """Yields a cluster with a keyspace of each mode, once it serves."""
+    """Yields a cluster with a keyspace of each kind, once it serves."""
     if "BUDGET_RUSTIX_CLOCK" not in preload.environment(anser):
         raise Failure(f"{anser} has no symbol for the clock of rustix; use a release build, not stripped")
 
     # `anser dev` only creates the cluster, since it cannot start nodes under valgrind.
     root = directory / "cluster"
-    linearizable = f"db{servers.DATABASES['linearizable']}"
+    linearizable = f"db{DATABASES['linearizable']}"
     options = ["--port", str(servers.free_ports()), "--linearizable", linearizable]
     with processes.dev_cluster(anser, root, *options) as description:
         members = description["nodes"]
+        create = ["keyspace", "create", f"db{DATABASES['timestamp']}", "--set-order", "timestamp"]
+        operator = ["--profile", str(root / "operator.toml")]
+        subprocess.run([str(anser), *create, *operator], check=True, stdout=subprocess.DEVNULL)
 
     with ExitStack() as stack:
         cluster = Cluster(nodes=[], redis_ports=[], client_profile=Path(description["profile"]))

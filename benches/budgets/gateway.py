@@ -1,10 +1,9 @@
 """Sends batches of Redis commands to the nodes in turn."""
 
-import servers
 from resp import Connection
 
 from failure import Failure
-from rows import GatewayRow
+from rows import DATABASES, GatewayRow
 
 REPLY_WITHIN_S = 120
 
@@ -15,7 +14,7 @@ class GatewayLoad:
     def __init__(self, row: GatewayRow, ports: list[int]) -> None:
         self.row = row
         self.batch_operations = row.batch_operations
-        self.connections = [Connection(port, servers.DATABASES[row.mode]) for port in ports]
+        self.connections = [Connection(port, DATABASES[row.mode]) for port in ports]
         for connection in self.connections:
             connection.socket.settimeout(REPLY_WITHIN_S)
 

@@ -16,6 +16,8 @@ KEYS = CYCLE_BATCHES * BATCH_OPERATIONS
 # Odd, so that multiplying by it scatters the keys without collisions.
 KEY_STRIDE = 0x9E3779B97F4B
 KEY_SPACE = 1 << 48
+# The Redis database of each kind of keyspace. `timestamp` is an available one with that order of SET.
+DATABASES = {"available": 0, "linearizable": 2, "timestamp": 3}
 
 
 class Request(NamedTuple):
@@ -28,7 +30,7 @@ class Request(NamedTuple):
 class GatewayRow(NamedTuple):
     """An operation of a Redis client."""
 
-    mode: Literal["available", "linearizable"]
+    mode: Literal["available", "linearizable", "timestamp"]
     # Returns the requests of the operation with a given number.
     operation: Callable[[int], list[Request]]
     batch_operations: int = BATCH_OPERATIONS
@@ -78,11 +80,13 @@ PREPARATIONS = [
     GatewayRow("available", overwrite),
     GatewayRow("available", increment),
     GatewayRow("linearizable", overwrite),
+    GatewayRow("timestamp", overwrite),
 ]
 
 ROWS: dict[str, GatewayRow | SdkRow] = {
     "redis-get": GatewayRow("available", get),
     "redis-set": GatewayRow("available", overwrite),
+    "redis-set-timestamp": GatewayRow("timestamp", overwrite),
     "redis-incr": GatewayRow("available", increment),
     "sdk-get": SdkRow("get"),
     "sdk-put": SdkRow("put"),

@@ -8,6 +8,7 @@ It needs Linux on x86-64, valgrind, cc, nm, and a plain release build. benches/R
 import argparse
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
@@ -144,6 +145,8 @@ def run(options: argparse.Namespace) -> int:
 
 
 def main() -> int:
+    # The nodes would otherwise outlive a run that is terminated.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
         return run(parse_options())
     except (Failure, OSError, RuntimeError, subprocess.SubprocessError) as error:
