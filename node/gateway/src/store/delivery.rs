@@ -118,11 +118,9 @@ impl<'a> StoreDelivery<'a> {
         if retry && self.is_write { StoreError::Unknown(error.to_string()) } else { error }
     }
 
-    /// Whether a client waits for the reply beyond the usual limits, as it does for one that is kept.
+    /// Whether a client waits for a reply that its register keeps.
     pub(super) fn is_awaited(&self, driver: &RetryDriver) -> bool {
-        self.persistence.is_some_and(|persistence| {
-            (driver.awaits_kept_reply() || persistence.is_always_awaited) && persistence.is_awaited()
-        })
+        driver.awaits_kept_reply() && self.persistence.is_some_and(Persistence::is_awaited)
     }
 
     pub(super) fn is_abandoned(&self, driver: &RetryDriver) -> bool {

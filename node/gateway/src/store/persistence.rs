@@ -28,9 +28,6 @@ pub(crate) struct Persistence<'a> {
     /// False if the sender knows that the reply need not be kept, although the commands suggest that. It
     /// saves the round that confirms the reply.
     pub may_keep_reply: bool,
-    /// Whether `has_client` also applies if the reply is not kept. The write then stays in doubt only if its
-    /// register has forgotten it, or after the longest timeout of a request.
-    pub is_always_awaited: bool,
 }
 
 impl Persistence<'_> {
@@ -41,13 +38,7 @@ impl Persistence<'_> {
 
     /// The limits for a write whose last attempt ends at `until`.
     pub(crate) fn until(until: Instant) -> Persistence<'static> {
-        Persistence {
-            until,
-            abandoned: None,
-            has_client: None,
-            may_keep_reply: true,
-            is_always_awaited: false,
-        }
+        Persistence { until, abandoned: None, has_client: None, may_keep_reply: true }
     }
 
     /// Awaits a request, and calls `release` if that outlasts these limits. A request whose reply is kept can

@@ -156,7 +156,7 @@ pub(super) struct Plan<'a> {
     /// If its usual time has ended in a wait for locks: the time of its first attempt, which remains its
     /// priority. It then commits only while its client is connected.
     pub overdue_since: Option<Hlc>,
-    /// Set if every write in doubt is asked for until this is cancelled, even without a kept reply.
+    /// If set, it ends the wait for a write in doubt, instead of the client's departure.
     pub give_up: Option<&'a CancellationToken>,
 }
 

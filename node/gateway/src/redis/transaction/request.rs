@@ -65,7 +65,6 @@ async fn send_guarded(
         abandoned: plan.give_up,
         has_client: Some(&has_client),
         may_keep_reply: keeps_reply,
-        is_always_awaited: plan.give_up.is_some(),
         ..Persistence::after(start_by)
     };
     let replies = session.execute_persistently(key.clone(), request, start_by, persistence).await?;

@@ -126,22 +126,14 @@ impl WriteOrder {
         keys.map(place).collect()
     }
 
-    /// Whether a block that is too large for a transaction adds only to strings and hashes, and so queues no
-    /// job. It must neither pay further rounds for each key, nor wait on full disks.
-    pub(super) fn is_bulk_load<'a>(self, keys: impl Iterator<Item = KeyItems<'a>>) -> bool {
-        let mut adding = keys.filter(KeyItems::may_add).peekable();
-        self == WriteOrder::QueuesLast && adding.peek().is_some() && !adding.any(|key| key.may_push())
-    }
-
     /// The phases from the first that may remove or overwrite data, if another key must still gain data from
     /// then on. The block may be moving that data. `phases` has the phase of each key.
-    /// A [bulk load](WriteOrder::is_bulk_load) has none.
     pub(super) fn exposed_phases<'a>(
         self,
         keys: impl Iterator<Item = KeyItems<'a>> + Clone,
         phases: &[WritePhase],
     ) -> Option<Range<WritePhase>> {
-        if self == WriteOrder::Concurrent || self.is_bulk_load(keys.clone()) {
+        if self == WriteOrder::Concurrent {
             return None;
         }
         let keys = keys.zip(phases.iter().copied()).enumerate();

@@ -34,9 +34,6 @@ enum Terms {
     Plain,
     /// A plan whose key exists has no effect, and gets no answers.
     IfAbsent,
-    /// The plans outwait an outage, after a first wave of plain ones has ended with a write. An earlier
-    /// outage thus fails the block at once.
-    Load,
     /// See [`pledge`].
     Pledged,
 }
@@ -90,7 +87,6 @@ impl Shares<'_> {
         if self.watched.is_empty() && order.exposed_phases(keys.clone(), &phases).is_some() {
             Box::pin(self.write_new_keys(&mut all, &mut phases, progress, &mut deadline)).await?;
         }
-        let usual_terms = if order.is_bulk_load(keys.clone()) { Terms::Load } else { Terms::Plain };
         let pledged = order.exposed_phases(keys, &phases);
         for phase in WritePhase::ALL {
             if pledged.as_ref().is_some_and(|pledged| pledged.start == phase)
@@ -125,8 +121,8 @@ impl Shares<'_> {
                 deadline.pledge();
             }
             self.session.client.set_pledged(is_pledged);
-            let terms = if is_pledged { Terms::Pledged } else { usual_terms };
-            self.session.has_patient_block.set(terms != Terms::Plain);
+            let terms = if is_pledged { Terms::Pledged } else { Terms::Plain };
+            self.session.has_patient_block.set(is_pledged);
             let flow = self.commit_phase(due, terms, progress, &mut deadline).await;
             self.session.has_patient_block.set(false);
             let has_stopped = flow?.is_break();
@@ -199,15 +195,12 @@ impl Shares<'_> {
         let mut free_weight = WEIGHT_MAX;
         let mut is_full = false;
         let mut existing_keys = 0;
-        let mut is_first_wave = terms == Terms::Load;
         let is_pledged = terms == Terms::Pledged;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         // A checked addition has its own room.
         let has_room = |share: &Share| is_pledged && share.key_items().may_add();
         loop {
-            is_first_wave &= !(running.is_empty() && progress.parts.has_written());
-            let is_held = existing_keys >= EXISTING_KEYS_MAX || (is_first_wave && !running.is_empty());
-            let starting = if progress.parts.has_failed() || is_held {
+            let starting = if progress.parts.has_failed() || existing_keys >= EXISTING_KEYS_MAX {
                 Vec::new()
             } else {
                 take_next(&mut waiting, &mut postponed, free_weight, |share| !is_full || has_room(share))
@@ -216,7 +209,6 @@ impl Shares<'_> {
             let weight: usize = starting.iter().map(|(share, _)| share.weight).sum();
             let room_bytes_per_weight = progress.free_bytes / weight.max(1);
             let start_by = deadline.start_by();
-            let terms = if is_first_wave { Terms::Plain } else { terms };
             free_weight -= weight;
             for (share, place) in starting {
                 let room_bytes =
@@ -291,14 +283,9 @@ impl Shares<'_> {
             ..Plan::new(self.session, &share.items, start_by)
         };
         let key = share.key.as_ref();
-        let role = match terms {
-            Terms::Pledged => Some(PlanRole::of(share.key_items())),
-            Terms::Load => Some(PlanRole::Load),
-            Terms::Plain | Terms::IfAbsent => None,
-        };
-        let verdict = match role {
-            Some(role) => Box::pin(pledge::fulfil(plan, key, role)).await?,
-            None => commit::on_key(&plan, key).await?,
+        let verdict = match is_pledged {
+            true => Box::pin(pledge::fulfil(plan, key, PlanRole::of(share.key_items()))).await?,
+            false => commit::on_key(&plan, key).await?,
         };
         match verdict {
             // A request that only reads is sent without its room, since it can be refused afterwards.

@@ -1,11 +1,11 @@
 //! The additions that a block must complete once it has removed or overwritten data in another key.
 //!
-//! If such a block also pushes, it may be moving jobs, and has then destroyed their only stored copy. Its
-//! phases are *pledged* from the first that may destroy data to the last that may add data. Once one of them
-//! may have removed data, the keys that only gain data run even after the refusal of another key.
+//! Such a block may be moving jobs, and has then destroyed their only stored copy. Its phases are *pledged*
+//! from the first that may destroy data to the last that may add data. Once one of them may have removed
+//! data, the keys that only gain data run even after the refusal of another key.
 //!
 //! Invariant (I-333): the first pledged phase starts only after the remaining additions have passed their
-//! [`check`]. From then on, no outage, full disk or full collection ends them while its client is connected.
+//! [`check`]. From then on, no outage, full disk or full queue ends them while its client is connected.
 //! A client's departure alone does not end them either, since it may only have timed out.
 
 mod check;
@@ -17,7 +17,7 @@ use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::DEPARTURE_GRACE;
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use crate::redis::transaction::write_order::KeyItems;
-use crate::store::{BULK_TIMEOUT, PERSISTENCE, StoreError};
+use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::Refusal;
 use anser_model::Key;
 use anser_model::types::operation::Rejection;
@@ -39,8 +39,6 @@ const PUSH_GRACE: Duration = Duration::from_secs(60);
 /// What a plan does for its block. That decides which failures it outwaits, and for how long.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum PlanRole {
-    /// It belongs to a bulk load that has begun, which has no pledge. It outwaits only outages.
-    Load,
     /// It writes a string or a hash, on which the pushes may depend.
     Overwrite,
     /// It adds no data.
@@ -71,13 +69,12 @@ impl PlanRole {
 
     /// Whether the plan has passed the [`check`] of the additions.
     fn is_checked(self) -> bool {
-        !matches!(self, PlanRole::Load | PlanRole::Removal)
+        self != PlanRole::Removal
     }
 
     /// The time at which a plan gives up whose client has just left.
     fn gives_up_at(self, start_by: Instant) -> Instant {
         match self {
-            PlanRole::Load => start_by + PERSISTENCE,
             PlanRole::Overwrite | PlanRole::Removal | PlanRole::Replacement => start_by + DEPARTURE_GRACE,
             PlanRole::Push => Instant::now() + PUSH_GRACE,
         }
@@ -88,7 +85,7 @@ impl PlanRole {
 pub(super) async fn fulfil(plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result<Verdict, Failure> {
     let Plan { session, start_by, .. } = plan;
     // Each commit leaves a confirmation. A full queue of them would discard those of other clients' pops.
-    if role != PlanRole::Load && session.store().are_confirmations_backlogged() {
+    if session.store().are_confirmations_backlogged() {
         sleep(RETRY_PAUSE).await;
     }
     let give_up = CancellationToken::new();
@@ -161,17 +158,15 @@ fn is_transient(failure: &Failure) -> bool {
 /// Whether a plan that `began` at this time tries again after a failure.
 fn may_pass(session: &Session, role: PlanRole, failure: &Failure, began: Instant) -> bool {
     // The writes of a client that has left hold up the pops that would make room.
-    let waits_for_room = role != PlanRole::Load && !session.parted.is_cancelled();
+    let waits_for_room = !session.parted.is_cancelled();
     match failure {
         Failure::Store(error) if error.cause() == Cause::DiskFull => waits_for_room,
-        // The collection has grown since its check. Its consumers or its flush may shrink it again.
+        // The collection has grown since its check. Its flush may shrink it again, or a queue's consumers.
         Failure::Refused(Refusal::Rejected(why)) if role.is_checked() => match why {
-            Rejection::PagedTooLarge => waits_for_room,
+            Rejection::PagedTooLarge => waits_for_room && role != PlanRole::Overwrite,
             Rejection::TooManyElements => began.elapsed() < BULK_TIMEOUT,
             _ => false,
         },
-        // Its client may read the earlier replies only after it has sent further commands.
-        _ if role == PlanRole::Load && session.is_backlogged.get() => false,
         _ => is_transient(failure),
     }
 }

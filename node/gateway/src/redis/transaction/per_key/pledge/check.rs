@@ -49,13 +49,15 @@ impl Shares<'_> {
             adding.filter_map(|share| Some((share.key.as_ref()?, share))).collect();
         let mut slice = TimeSlice::start();
         let mut is_first_wave = true;
+        // A bulk load queues no job, and must not pay a further round for each stored hash.
+        let is_bulk_load = !self.shares.iter().any(|share| share.key_items().may_push());
         while !waiting.is_empty() {
             slice.yield_if_spent().await;
             let wave = take_wave(&mut waiting);
             let start_by = deadline.start_by();
             let is_sample = std::mem::take(&mut is_first_wave);
             let checks = wave.iter().map(async |(key, share)| {
-                let needs_trial = is_sample || !is_harmless(self.session, share);
+                let needs_trial = is_sample || !is_harmless(self.session, share, is_bulk_load);
                 if needs_trial { check(self.session, key, share, start_by).await } else { Ok(0) }
             });
             for ((_, share), reply_bytes) in wave.iter().zip(join_all(checks).await) {
@@ -76,8 +78,9 @@ impl Shares<'_> {
 }
 
 /// Whether a share has only small writes of the usual kinds, which meet no limit whatever its key holds. A
-/// stored collection may be full or have large elements, so the share must delete a collection first.
-fn is_harmless(session: &Session, share: &Share) -> bool {
+/// stored collection may be full or have large elements, so the share must delete a collection first, unless
+/// the caller `trusts_collections`.
+fn is_harmless(session: &Session, share: &Share, trusts_collections: bool) -> bool {
     let mut writes = share.items.len();
     let mut bytes = 0;
     let mut has_deleted = false;
@@ -89,7 +92,7 @@ fn is_harmless(session: &Session, share: &Share) -> bool {
             Command::String(StringCommand::Set { returns_old: false, .. })
             | Command::Key(KeyCommand::Expire { .. }) => {}
             _ => match added_elements(command) {
-                Some(elements) if has_deleted => writes += elements,
+                Some(elements) if has_deleted || trusts_collections => writes += elements,
                 _ => return false,
             },
         }

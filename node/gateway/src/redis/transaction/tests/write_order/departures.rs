@@ -136,20 +136,15 @@ fn push_without_its_client_gives_up_in_a_long_outage() {
 }
 
 #[test]
-fn bulk_load_that_has_begun_outwaits_an_outage() {
+fn move_without_a_push_outwaits_an_outage() {
     for fault in FAULTS {
-        let mut began: Option<Instant> = None;
-        let midway = move |execute: &ExecuteRequest| {
-            if execute.key.as_bytes() == "500" {
-                began.get_or_insert_with(Instant::now);
-            }
-            began.is_some_and(|began| began.elapsed() < Duration::from_secs(20)).then(fault)
-        };
-        run_with_faults(midway, async |[mut client, ..], _| {
-            let lines = (0..KEYS_MAX).flat_map(|key| [format!("INCR {key}"), format!("EXISTS absent{key}")]);
-            let reply = client.exec(lines.map(|line| request(&line))).await;
-            let expected = (0..KEYS_MAX).flat_map(|_| [1, 0]).map(Frame::Integer);
-            assert!(reply == Frame::Array(expected.collect()));
+        run_with_faults(outage("500", 20, fault), async |[mut client, ..], _| {
+            // The overwrites, without the pushes between them.
+            let mut block =
+                Vec::from_iter(prepare_move(&mut client, "SET # moved").await.into_iter().step_by(2));
+            block.extend((0..KEYS_MAX).map(|job| request(&format!("HSET copy{job} field job"))));
+            let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
+            assert!(replies[KEYS_MAX..].iter().all(|reply| *reply == Frame::Integer(1)));
         });
     }
 }

@@ -204,6 +204,21 @@ fn push_after_a_leading_delete_outwaits_a_queue_that_others_have_filled() {
 }
 
 #[test]
+fn write_to_a_full_hash_gets_its_error_without_a_wait() {
+    let fault = |execute: &ExecuteRequest| {
+        let is_full = execute.key.as_bytes() == "hash" && is_pledged(execute);
+        is_full.then_some(Fault::Limit(Rejection::PagedTooLarge))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("SET slot job").await;
+        client.run("HSET hash other job").await;
+        let block = ["SET slot moved", "HSET hash field job"].map(request);
+        let reply = client.exec(block.into_iter().chain(padding())).await;
+        assert!(matches!(&reply, Frame::Array(all) if all[0] == Frame::OK && all[1].is_error()));
+    });
+}
+
+#[test]
 fn scripts_that_only_delete_large_collections_run_on_full_disks() {
     let fault = |execute: &ExecuteRequest| is_check(execute).then_some(Fault::Refusal(Failure::DiskFull));
     run_with_faults(fault, async |[mut client, ..], _| {

@@ -1,4 +1,4 @@
-//! A large block pays further rounds only if it destroys data before a push.
+//! A large block pays further rounds only if it destroys data before an addition.
 
 use super::super::threads::{Fault, run, run_with_faults};
 use super::super::{Client, Request, is_error, request};
@@ -34,28 +34,27 @@ async fn requests_of(client: &mut Client<'_>, block: Vec<Request>) -> Vec<Execut
 }
 
 #[test]
-fn bulk_load_needs_one_round_for_each_key() {
+fn bulk_load_needs_one_round_for_a_new_key_and_two_for_a_stored_one() {
     let loads: [&[&str]; 3] =
         [&["SET # value"], &["HSET # field value", "EXPIRE # 60"], &["DEL #", "HSET # field value"]];
     for lines in loads {
         run(async |[mut client, ..], _| {
-            for keys in ["absent", "stored"] {
-                let rounds = requests_of(&mut client, for_each_key(lines)).await.len();
-                assert_eq!(rounds, KEYS, "{lines:?}, {keys}");
-            }
+            assert_eq!(requests_of(&mut client, for_each_key(lines)).await.len(), KEYS, "{lines:?}");
+            // The search for new keys and the sample of trials have a fixed cost.
+            let further = requests_of(&mut client, for_each_key(lines)).await.len() - 2 * KEYS;
+            assert!(further < 3 * WEIGHT_MAX, "{lines:?}: {further}");
         });
     }
 }
 
 #[test]
-fn bulk_load_that_fills_the_disks_fails_at_once() {
+fn load_of_new_keys_that_fills_the_disks_fails_at_once() {
     let mut writes = 0;
     let fault = move |execute: &ExecuteRequest| {
         writes += usize::from(is_write(execute));
-        (writes > KEYS + KEYS / 2).then_some(Fault::Refusal(Failure::DiskFull))
+        (writes > KEYS / 2).then_some(Fault::Refusal(Failure::DiskFull))
     };
     run_with_faults(fault, async |[mut client, ..], _| {
-        requests_of(&mut client, for_each_key(&["SET # old"])).await;
         let reply = client.exec(for_each_key(&["SET # new"])).await;
         assert!(is_error(&reply, "UNKNOWN only some keys were written"), "{reply:?}");
     });
