@@ -196,7 +196,9 @@ fn source(plan: &Plan<'_>) -> Option<Key> {
 
 /// Whether the plan uses several keys, whatever their values are.
 fn needs_locks(plan: &Plan<'_>) -> bool {
-    let is_fixed = |item: &&Item| matches!(item, Item::Step(KeyStep::Key { .. } | KeyStep::Keys { .. }));
+    let is_fixed = |item: &&Item| {
+        matches!(item, Item::Command(..) | Item::Step(KeyStep::Key { .. } | KeyStep::Keys { .. }))
+    };
     let mut keys = plan.items.iter().filter(is_fixed).flat_map(Item::keys);
     let first = keys.next();
     keys.any(|key| Some(key) != first)

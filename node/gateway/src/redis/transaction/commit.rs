@@ -20,7 +20,7 @@ use anser_model::types::operation::Command;
 use anser_resp::{Compound, Frame, ScriptAction};
 use tokio::time::Instant;
 
-/// Commits a plan whose items name only `key`.
+/// Commits a plan whose items name only `key`. Without one, they may name any keys.
 pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
     if let Some(key) = key
         && let Some(commands) = one_request(plan)

@@ -30,6 +30,11 @@ impl Failure {
         }
     }
 
+    /// Whether the commands may have had an effect.
+    pub(super) fn is_unknown(&self) -> bool {
+        matches!(self, Failure::Store(error) if error.is_unknown())
+    }
+
     /// Whether the commands might succeed with more room for their replies.
     pub(super) fn lacks_room(&self) -> bool {
         matches!(self, Failure::Refused(Refusal::Replies | Refusal::Rejected(Rejection::ReplyTooLarge)))

@@ -13,7 +13,7 @@ use crate::redis::session::Session;
 use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
-use anser_model::types::operation::Command;
+use anser_model::types::operation::{Command, Reply};
 use anser_resp::Frame;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -37,19 +37,11 @@ pub(super) async fn commit_by_default(
     outline: &Outline,
 ) -> Result<Verdict, Failure> {
     let session = plan.session;
-    let keyspace = session.keyspace()?;
-    let mut scattered = plan.items.iter().filter_map(scattered_write);
-    let is_bulk = scattered.any(|(key, _)| session.store().is_being_filled(&keyspace, key));
-    if is_bulk {
-        // Such a collection is not locked until its earlier edits are flushed.
-        plan.lock_wait = BULK_TIMEOUT;
-    }
+    let is_bulk = allow_for_backpressure(&mut plan)?;
     let started = Instant::now();
     let verdict = commit_patiently(&mut plan, deadline).await?;
     if let Verdict::Committed { answers, .. } = &verdict {
-        for (key, bytes) in growth(plan.items, answers) {
-            session.store().record_growth(&keyspace, key, bytes);
-        }
+        record_growth(session, plan.items, answers);
     }
     // The commands behind the block must not fail because it has met backpressure or contention. If the
     // client may have given up, they get only the time that its rounds explain.
@@ -141,9 +133,33 @@ fn script_allowance(scripts: usize, time_left: Duration) -> Duration {
     time_left.min(TIME_PER_SCRIPT * u32::try_from(scripts).unwrap_or(u32::MAX))
 }
 
+/// Gives a plan more time if it adds to a collection that is being filled quickly. Returns whether it does.
+pub(super) fn allow_for_backpressure(plan: &mut Plan<'_>) -> Result<bool, StoreError> {
+    let keyspace = plan.session.keyspace()?;
+    let mut scattered = plan.items.iter().filter_map(scattered_write);
+    let is_bulk = scattered.any(|(key, _)| plan.session.store().is_being_filled(&keyspace, key));
+    if is_bulk {
+        // Such a collection is not locked until its earlier edits are flushed.
+        plan.lock_wait = BULK_TIMEOUT;
+    }
+    Ok(is_bulk)
+}
+
+/// Tells the store how much the collections of a committed plan have grown.
+pub(super) fn record_growth(session: &Session, items: &[Item], answers: &[ItemAnswer]) {
+    let Ok(keyspace) = session.keyspace() else { return };
+    for (key, bytes) in growth(items, answers) {
+        session.store().record_growth(&keyspace, key, bytes);
+    }
+}
+
 fn scattered_write(item: &Item) -> Option<(&Key, &Command)> {
     match item {
-        Item::Step(KeyStep::Key { key, command, .. }) if command.is_scattered() => Some((key, command)),
+        Item::Step(KeyStep::Key { key, command, .. }) | Item::Command(key, command)
+            if command.is_scattered() =>
+        {
+            Some((key, command))
+        }
         _ => None,
     }
 }
@@ -154,7 +170,11 @@ fn growth<'a>(items: &'a [Item], answers: &[ItemAnswer]) -> BTreeMap<&'a Key, us
     for (item, answer) in items.iter().zip(answers) {
         // `HMSET` replies with a status instead of a number.
         if let Some((key, command)) = scattered_write(item)
-            && matches!(answer, ItemAnswer::Frame(Frame::Integer(1..) | Frame::Simple(_)))
+            && matches!(
+                answer,
+                ItemAnswer::Frame(Frame::Integer(1..) | Frame::Simple(_))
+                    | ItemAnswer::Reply(Reply::Integer(1..))
+            )
         {
             *growth.entry(key).or_default() += command.payload_bytes();
         }

@@ -2,15 +2,18 @@
 //!
 //! Invariant (I-64): a key's items either all have their replies, or all have the same error.
 
+mod concurrent;
+mod final_transaction;
 mod phases;
 mod pledge;
+mod progress;
 
-pub(super) use phases::Progress;
+pub(super) use progress::Progress;
 
 use super::pace::{self, READ_WEIGHT, WEIGHT_MAX};
 use super::plan::{Item, ItemAnswer, Plan};
 use super::revision::{self, Obstacle};
-use super::write_order::{KeyItems, WriteOrder, WritePositions};
+use super::write_order::{KeyItems, KeyWrites, WriteOrder};
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
@@ -22,6 +25,7 @@ use anser_resp::{Combine, Frame, Pop, StreamRead};
 use foldhash::{HashMap, HashSet};
 use futures_util::StreamExt;
 use futures_util::stream;
+use phases::Phases;
 use std::cell::Cell;
 use std::vec::IntoIter;
 use tokio::time::Instant;
@@ -35,18 +39,32 @@ struct Share {
     items: Vec<Item>,
     /// See [`pace::weight`].
     weight: usize,
-    positions: WritePositions,
+    writes: KeyWrites,
     /// The room that a [`pledge`] has set aside for its replies, beyond that for its errors.
     further_bytes: Cell<usize>,
 }
 
 impl Share {
     fn key_items(&self) -> KeyItems<'_> {
-        KeyItems { items: &self.items, positions: self.positions }
+        KeyItems { items: &self.items, writes: self.writes }
     }
 
     fn reserved_bytes(&self) -> usize {
         self.items.len() * REFUSAL_BYTES + self.further_bytes.get()
+    }
+
+    fn may_write(&self) -> bool {
+        self.items.iter().any(Item::may_write)
+    }
+
+    /// Whether its answers may hold the only copy of data that it removes.
+    fn may_hand_over_data(&self) -> bool {
+        let mut has_read = false;
+        self.items.iter().any(|item| {
+            let Item::Command(_, command) = item else { return item.may_write() };
+            has_read |= command.is_read();
+            command.hands_over_data() || (has_read && !command.is_read())
+        })
     }
 }
 
@@ -59,8 +77,6 @@ pub(super) struct Shares<'a> {
     shares: Vec<Share>,
     /// Each key's position in `shares`.
     positions: HashMap<Option<Key>, usize>,
-    /// The number of items in all shares, from which each item gets its position in the block.
-    added: usize,
 }
 
 /// The circumstances in which scripts are rehearsed.
@@ -74,12 +90,13 @@ pub(super) struct Rehearsal {
 
 /// The answers of a share that are still to be rendered, or its refusal.
 type Answers = Result<IntoIter<ItemAnswer>, StoreError>;
+/// A share that has no answers yet, and the place for them.
+type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
 
 impl<'a> Shares<'a> {
     /// Divides items, none of which may need several keys to be atomic.
     pub(super) async fn new(session: &'a Session, items: &'a [Item], watched: &'a Watched) -> Shares<'a> {
-        let mut all =
-            Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default(), added: 0 };
+        let mut all = Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default() };
         let mut slice = TimeSlice::start();
         for item in items {
             slice.yield_if_spent().await;
@@ -120,10 +137,8 @@ impl<'a> Shares<'a> {
     }
 
     fn add(&mut self, key: Option<Key>, item: Item) {
-        self.added += 1;
-        let position = self.added;
         let share = self.share_of(key);
-        share.positions.add(&item, position);
+        share.writes.add(&item);
         share.items.push(item);
     }
 
@@ -134,7 +149,7 @@ impl<'a> Shares<'a> {
                 key,
                 items: Vec::new(),
                 weight: 0,
-                positions: WritePositions::default(),
+                writes: KeyWrites::default(),
                 further_bytes: Cell::new(0),
             });
         }
@@ -188,7 +203,7 @@ impl<'a> Shares<'a> {
         progress: &mut Progress,
         start_by: Instant,
     ) -> Result<Vec<Frame>, Frame> {
-        let answers = self.commit_all(order, progress, start_by).await;
+        let answers = Phases::new(self, order, progress, start_by).commit().await;
         self.session.client.set_pledged(false);
         let mut answers = answers?;
         // A script keeps the messages of its last evaluation. If its key is refused, they would announce

@@ -28,6 +28,7 @@ const ONLY_AVAILABLE: &str = "needs a linearizable keyspace; pass its only key i
                               `anser keyspace create NAME --mode linearizable`";
 
 /// One command of a plan.
+#[derive(Clone)]
 pub(super) enum Item {
     /// A request whose reply depends on no key.
     Reply(Frame),

@@ -1,19 +1,15 @@
 //! The order in which a block that runs per key writes its keys.
 //!
-//! Invariant (I-333): a block that is too large for a transaction writes its lists, sets, sorted sets and
-//! streams after its other writes. Applications keep the IDs of jobs in those, and a worker drops an ID whose
-//! job it does not find. Only the keys that it merely removes from come later still, so that a block that
-//! moves jobs never removes a job that it has failed to add. A refusal withholds the later writes, apart from
-//! the pushes of a block that has removed data already.
+//! Invariant (I-333): a block that is too large for a transaction adds to its lists, sets, sorted sets and
+//! streams after its other writes. Applications keep the IDs of jobs in those. A worker drops an ID whose job
+//! it does not find, and a later write of the block could erase what the worker writes.
 //!
-//! A block that begins with deletes of keys or fields runs those that precede a push before the push. It
-//! clears the old state of its jobs, which a worker must not find. A block that moves jobs can have the same
-//! commands, so the deletes wait for as many additions as they can. So does a key that both loses and gains
-//! data, and whose commands must run together.
+//! The block may be moving jobs, so its removals wait for all the additions that can precede them. So does a
+//! key that both loses and gains data, and whose commands must run together.
 
 use super::plan::{Item, ItemAnswer};
 use anser_model::types::operation::{Command, KeyCommand, ListCommand, Reply, StreamCommand};
-use std::ops::Range;
+use std::ops::RangeInclusive;
 
 /// Whether the keys of a block wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,16 +29,17 @@ pub(super) enum WritePhase {
     Data,
     /// Strings and hashes that both lose and gain data.
     DataRewrites,
-    /// Keys that the block deletes before it pushes.
-    LeadingDeletes,
+    /// Keys that only get deletes of the key or of fields, or an expiry time.
+    Deletes,
+    /// Lists, sets, sorted sets and streams that only lose data, as by trims and acknowledgements. They are
+    /// usually few, and so can join the pushes in a transaction even if the deletes cannot.
+    QueueRemovals,
     /// Keys with a script, which may write either a job or its ID.
     Scripts,
-    /// Lists, sets, sorted sets and streams.
-    Queues,
-    /// Those of them that also lose data, after the block's first push.
+    /// Lists, sets, sorted sets and streams that both lose and gain data.
     QueueRewrites,
-    /// Keys whose writes add no data, such as deletes, trims and acknowledgements.
-    Removals,
+    /// Those that only gain data.
+    Queues,
 }
 
 impl WritePhase {
@@ -50,105 +47,89 @@ impl WritePhase {
         WritePhase::NewKeys,
         WritePhase::Data,
         WritePhase::DataRewrites,
-        WritePhase::LeadingDeletes,
+        WritePhase::Deletes,
+        WritePhase::QueueRemovals,
         WritePhase::Scripts,
-        WritePhase::Queues,
         WritePhase::QueueRewrites,
-        WritePhase::Removals,
+        WritePhase::Queues,
     ];
+
+    /// Whether the keys of this phase gain no data.
+    pub(super) fn only_removes(self) -> bool {
+        matches!(self, WritePhase::Deletes | WritePhase::QueueRemovals)
+    }
 }
 
 /// The items of one key.
 #[derive(Clone, Copy)]
 pub(super) struct KeyItems<'a> {
     pub items: &'a [Item],
-    pub positions: WritePositions,
+    pub writes: KeyWrites,
 }
 
-/// Where a block writes a key.
+/// The kinds of a block's writes to a key.
 #[derive(Clone, Copy, Default)]
-pub(super) struct WritePositions {
-    /// The first removal of data. A change of the expiry time is none.
-    first_removal: Option<usize>,
-    /// The first write that may add data.
-    first_addition: Option<usize>,
-    last_addition: Option<usize>,
-    last_write: Option<usize>,
+pub(super) struct KeyWrites {
+    has_write: bool,
+    /// Whether a command removes data. A change of the expiry time does not count.
+    has_removal: bool,
+    /// Whether a write may add data.
+    has_addition: bool,
     /// Whether an addition may replace data.
     has_overwrite: bool,
 }
 
-impl WritePositions {
+impl KeyWrites {
     /// Records the key's next item.
-    pub(super) fn add(&mut self, item: &Item, position: usize) {
+    pub(super) fn add(&mut self, item: &Item) {
         if !item.may_write() {
             return;
         }
-        self.last_write = Some(position);
+        self.has_write = true;
         if is_removal(item) {
-            self.first_removal.get_or_insert(position);
+            self.has_removal = true;
         } else if !changes_only_expiry(item) {
-            self.first_addition.get_or_insert(position);
-            self.last_addition = Some(position);
+            self.has_addition = true;
             self.has_overwrite |= may_overwrite(item);
         }
     }
 }
 
 impl WriteOrder {
-    /// The phase of each key.
-    pub(super) fn phases<'a>(self, keys: impl Iterator<Item = KeyItems<'a>> + Clone) -> Vec<WritePhase> {
+    pub(super) fn phase(self, key: KeyItems<'_>) -> WritePhase {
         if self == WriteOrder::Concurrent {
-            return keys.map(|_| WritePhase::Data).collect();
+            return WritePhase::Data;
         }
-        let phase_of =
-            |key: &KeyItems<'_>| key.items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data);
-        let is_delete = |key: &KeyItems<'_>| phase_of(key) == WritePhase::Data && key.only_removes();
-        let pushes = keys.clone().filter(|key| phase_of(key) >= WritePhase::Scripts);
-        let first_push = pushes.clone().filter_map(|key| key.positions.first_addition).min();
-        let last_push = pushes.filter_map(|key| key.positions.last_addition).max();
-        let first_delete = keys.clone().filter(is_delete).filter_map(|key| key.positions.first_removal).min();
-        let begins_with_delete = first_delete.is_some() && first_delete < first_push;
-        let place = |key: KeyItems<'_>| {
-            let precedes_push = key.positions.last_write < last_push;
-            if begins_with_delete && precedes_push && is_delete(&key) {
-                WritePhase::LeadingDeletes
-            } else if key.only_removes() {
-                WritePhase::Removals
-            } else {
-                match (phase_of(&key), key.positions.first_removal) {
-                    (WritePhase::Data, Some(_)) => WritePhase::DataRewrites,
-                    (WritePhase::Queues, removal) if removal > first_push => WritePhase::QueueRewrites,
-                    (phase, _) => phase,
-                }
-            }
-        };
-        keys.map(place).collect()
+        match key.items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data) {
+            WritePhase::Data if key.only_removes() => WritePhase::Deletes,
+            _ if key.only_removes() => WritePhase::QueueRemovals,
+            WritePhase::Data if key.has_removal() => WritePhase::DataRewrites,
+            WritePhase::Queues if key.has_removal() => WritePhase::QueueRewrites,
+            phase => phase,
+        }
     }
 
-    /// The phases from the first that may remove or overwrite data, if another key must still gain data from
-    /// then on. The block may be moving that data. `phases` has the phase of each key.
+    /// The phases from the first that may remove or overwrite data to the last that may add data, if another
+    /// key gains data in them. The block may be moving that data.
     pub(super) fn exposed_phases<'a>(
         self,
-        keys: impl Iterator<Item = KeyItems<'a>> + Clone,
-        phases: &[WritePhase],
-    ) -> Option<Range<WritePhase>> {
+        keys: impl Iterator<Item = (KeyItems<'a>, WritePhase)> + Clone,
+    ) -> Option<RangeInclusive<WritePhase>> {
         if self == WriteOrder::Concurrent {
             return None;
         }
-        let keys = keys.zip(phases.iter().copied()).enumerate();
-        let keys = keys.filter(|(_, (_, phase))| *phase != WritePhase::NewKeys);
-        let removing = keys.clone().filter(|(_, (key, _))| key.may_remove() || key.positions.has_overwrite);
-        let (remover, (_, first)) = removing.min_by_key(|(_, (_, phase))| *phase)?;
-        let mut others = keys.filter(|(position, _)| *position != remover);
-        let is_exposed = others.any(|(_, (key, phase))| phase >= first && key.may_add());
-        is_exposed.then_some(first..WritePhase::Removals)
+        let keys = keys.enumerate();
+        let destroying = keys.clone().filter(|(_, (key, _))| key.may_remove() || key.writes.has_overwrite);
+        let (destroyer, (_, first)) = destroying.min_by_key(|(_, (_, phase))| *phase)?;
+        let adding = keys.filter(|(position, (key, _))| *position != destroyer && key.may_add());
+        let last = adding.map(|(_, (_, phase))| phase).max()?;
+        (first <= last).then_some(first..=last)
     }
 }
 
 impl KeyItems<'_> {
     pub(super) fn may_add(&self) -> bool {
-        self.positions.last_addition.is_some()
+        self.writes.has_addition
     }
 
     /// Whether the items may add to a queue.
@@ -158,7 +139,7 @@ impl KeyItems<'_> {
 
     /// Whether a command removes data. A script may do so too.
     pub(super) fn has_removal(&self) -> bool {
-        self.positions.first_removal.is_some()
+        self.writes.has_removal
     }
 
     pub(super) fn only_adds(&self) -> bool {
@@ -169,17 +150,22 @@ impl KeyItems<'_> {
     /// writing script counts.
     pub(super) fn has_removed(&self, answers: &[ItemAnswer]) -> bool {
         self.items.iter().zip(answers).any(|(item, answer)| match answer {
-            ItemAnswer::Reply(reply) => is_removal(item) && !has_found_nothing(reply),
+            ItemAnswer::Reply(reply) => {
+                let may_remove = is_removal(item) || (self.only_removes() && item.may_write());
+                may_remove && !has_found_nothing(reply)
+            }
             ItemAnswer::Frame(_) => item.is_script() && item.may_write(),
         })
     }
 
     fn may_remove(&self) -> bool {
-        self.has_removal() || self.items.iter().any(|item| item.is_script() && item.may_write())
+        let has_script = self.items.iter().any(|item| item.is_script() && item.may_write());
+        self.has_removal() || self.only_removes() || has_script
     }
 
+    /// A key that only gets an expiry time counts too, since that time may be near.
     fn only_removes(&self) -> bool {
-        self.positions.last_write.is_some() && !self.may_add()
+        self.writes.has_write && !self.may_add()
     }
 }
 

@@ -1,424 +1,244 @@
-//! Commits the plans of a block that runs per key. The plans of a [phase](WritePhase) run concurrently.
+//! Runs the [phases](WritePhase) of a block one after another, and decides what a failure withholds.
 //!
-//! Invariants: each plan gets a part of the room for the block's reply, so that no reply of a write has to be
-//! dropped (I-64). A failure of one key fails the whole block, unless that would drop the data that another
-//! key has handed over (I-320).
+//! Invariant (I-333): the refusal of a write withholds all later phases. Once a [pledged](super::pledge)
+//! phase has removed data, the keys that only gain data run nevertheless.
 
-use super::pledge::{self, PlanRole};
-use super::{Answers, Share, Shares};
-use crate::cause::Cause;
-use crate::redis::outcome::JointResult;
-use crate::redis::session::{Session, Watched};
-use crate::redis::transaction::commit;
+use super::concurrent::Terms;
+use super::final_transaction;
+use super::progress::{FailureKind, Progress};
+use super::{Answers, Pending, Share, Shares};
 use crate::redis::transaction::failure::Failure;
-use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
-use crate::redis::transaction::plan::{Item, ItemAnswer, Plan, Verdict};
+use crate::redis::transaction::pace::Deadline;
 use crate::redis::transaction::write_order::{WriteOrder, WritePhase};
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
 use anser_resp::Frame;
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, RangeInclusive};
 use tokio::time::Instant;
 
-const NOT_RUN_AFTER_FAILURE: &str = "not run, since a command on another key in its transaction has failed";
-
-/// A block stops looking for absent keys once it has found so many that exist. Each has cost it a round.
-const EXISTING_KEYS_MAX: usize = WEIGHT_MAX;
-
-/// The terms on which the plans of a phase commit.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Terms {
-    Plain,
-    /// A plan whose key exists has no effect, and gets no answers.
-    IfAbsent,
-    /// See [`pledge`].
-    Pledged,
+/// The state of a block between its phases.
+pub(super) struct Phases<'a> {
+    shares: &'a Shares<'a>,
+    order: WriteOrder,
+    /// The phase of each share.
+    phases: Vec<WritePhase>,
+    /// The answers of each share that has ended.
+    answers: Vec<Option<Answers>>,
+    progress: &'a mut Progress,
+    deadline: Deadline<'a>,
+    pledged: Option<RangeInclusive<WritePhase>>,
+    /// The error of the shares in the remaining phases, which do not run.
+    withheld: Option<StoreError>,
+    /// Whether a pledged phase may have removed data. The keys that only gain data are then not withheld.
+    has_removed: bool,
 }
 
-/// The results of the plans of a block so far.
-pub(in crate::redis::transaction) struct Progress {
-    pub parts: JointResult,
-    /// The room that remains for replies.
-    pub free_bytes: usize,
-    /// The first refusal, or the reason why the rest of a failed block does not run.
-    pub refusal: Option<StoreError>,
-    /// Whether the client needs the single replies even if another key fails.
-    pub has_handed_over_data: bool,
-}
-
-/// A share that has no answers yet, and the place for them.
-type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
-
-impl Share {
-    fn may_write(&self) -> bool {
-        self.items.iter().any(Item::may_write)
-    }
-
-    /// Whether its answers may hold the only copy of data that it removes.
-    fn may_hand_over_data(&self) -> bool {
-        let mut has_read = false;
-        self.items.iter().any(|item| {
-            let Item::Command(_, command) = item else { return item.may_write() };
-            has_read |= command.is_read();
-            command.hands_over_data() || (has_read && !command.is_read())
-        })
-    }
-}
-
-impl Shares<'_> {
-    /// Runs one phase after another. The refusal of a write withholds all later phases. Once a
-    /// [pledged](pledge) phase has removed data, the keys that only gain data run nevertheless.
-    pub(super) async fn commit_all(
-        &self,
+impl<'a> Phases<'a> {
+    pub(super) fn new(
+        shares: &'a Shares<'a>,
         order: WriteOrder,
-        progress: &mut Progress,
+        progress: &'a mut Progress,
         start_by: Instant,
-    ) -> Result<Vec<Answers>, Frame> {
-        let mut all: Vec<Option<Answers>> = self.shares.iter().map(|_| None).collect();
-        let mut deadline = Deadline::new(self.session, start_by);
-        let mut withheld: Option<StoreError> = None;
-        let mut has_removed = false;
-        let keys = self.shares.iter().map(Share::key_items);
-        let mut phases = order.phases(keys.clone());
+    ) -> Phases<'a> {
+        Phases {
+            shares,
+            order,
+            phases: shares.shares.iter().map(|share| order.phase(share.key_items())).collect(),
+            answers: shares.shares.iter().map(|_| None).collect(),
+            progress,
+            deadline: Deadline::new(shares.session, start_by),
+            pledged: None,
+            withheld: None,
+            has_removed: false,
+        }
+    }
+
+    /// Returns the answers of each share, or else the reply of the whole block.
+    pub(super) async fn commit(mut self) -> Result<Vec<Answers>, Frame> {
         // A watched key has a condition already.
-        if self.watched.is_empty() && order.exposed_phases(keys.clone(), &phases).is_some() {
-            Box::pin(self.write_new_keys(&mut all, &mut phases, progress, &mut deadline)).await?;
+        if self.shares.watched.is_empty() && self.exposed_phases(WritePhase::Data).is_some() {
+            Box::pin(self.write_new_keys()).await?;
         }
-        let pledged = order.exposed_phases(keys, &phases);
+        self.pledged = self.exposed_phases(WritePhase::Data);
         for phase in WritePhase::ALL {
-            if pledged.as_ref().is_some_and(|pledged| pledged.start == phase)
-                && withheld.is_none()
-                && let Err(failure) =
-                    Box::pin(self.check_additions(&phases, phase, &mut progress.free_bytes, &mut deadline))
-                        .await
-            {
-                if !failure.is_refusal() {
-                    progress.record_failure(failure, FailureKind::Fatal);
-                    break;
-                }
-                withheld = Some(progress.refusal.insert(failure.into()).clone());
-            }
-            let mut due = VecDeque::new();
-            let pending = self.shares.iter().zip(&mut all).zip(&phases);
-            for ((share, place), _) in pending.filter(|((_, place), own)| **own == phase && place.is_none()) {
-                let must_run = has_removed && share.key_items().only_adds();
-                match &withheld {
-                    Some(error) if !must_run => *place = Some(Err(error.clone())),
-                    _ => due.push_back((share, place)),
-                }
-            }
-            let is_pledged = pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase));
-            let is_first_removal = !has_removed && phase == WritePhase::LeadingDeletes && !due.is_empty();
-            // A stopping node may not have the time for the additions.
-            if is_pledged && is_first_removal && self.session.service.clients.is_stopping() {
-                progress.record_failure(StoreError::NotReady.into(), FailureKind::Fatal);
+            let may_prepare = self.pledged.is_some() && self.withheld.is_none();
+            if may_prepare && Box::pin(self.prepare(phase)).await.is_break() {
                 break;
             }
-            if is_pledged {
-                deadline.pledge();
-            }
-            self.session.client.set_pledged(is_pledged);
-            let terms = if is_pledged { Terms::Pledged } else { Terms::Plain };
-            self.session.has_patient_block.set(is_pledged);
-            let flow = self.commit_phase(due, terms, progress, &mut deadline).await;
-            self.session.has_patient_block.set(false);
-            let has_stopped = flow?.is_break();
-            let results = self.shares.iter().zip(&all).zip(&phases).filter(|(_, own)| **own == phase);
-            // A full reply that has left out only reads must not separate an overwrite from its addition.
-            let has_all_writes =
-                results.clone().all(|((share, answers), _)| is_written(share, answers.as_ref()));
-            let must_stop = has_stopped && !(is_pledged && has_all_writes);
-            let mut results = results.filter_map(|((share, answers), _)| Some((share, answers.as_ref()?)));
-            has_removed |= is_pledged && results.clone().any(removed_data);
-            // No later write depends on a delete, so its refusal stops no block that has destroyed data.
-            let ignores_refusals = phase == WritePhase::LeadingDeletes
-                && (has_removed || pledged.as_ref().is_some_and(|pledged| pledged.start < phase));
-            if progress.parts.has_failed() || (must_stop && !has_removed && !ignores_refusals) {
+            let has_stopped = self.run(phase).await?.is_break();
+            if self.conclude(phase, has_stopped).is_break() {
                 break;
-            }
-            if withheld.is_some() || ignores_refusals {
-                continue;
-            }
-            withheld = results.find_map(refused_write).map(withheld_after);
-            if must_stop && withheld.is_none() {
-                let full = StoreError::from(Failure::Refused(Refusal::Replies));
-                withheld = Some(progress.refusal.get_or_insert(full).clone());
             }
         }
-        progress.finish(all)
+        self.progress.finish(self.answers)
+    }
+
+    /// See [`WriteOrder::exposed_phases`]. Ignores the keys of the phases before `first`.
+    fn exposed_phases(&self, first: WritePhase) -> Option<RangeInclusive<WritePhase>> {
+        let keys = self.shares.shares.iter().map(Share::key_items).zip(self.phases.iter().copied());
+        self.order.exposed_phases(keys.filter(|(_, phase)| *phase >= first))
+    }
+
+    fn is_pledged(&self, phase: WritePhase) -> bool {
+        self.pledged.as_ref().is_some_and(|pledged| pledged.contains(&phase))
+    }
+
+    /// Whether an earlier phase may have destroyed data that this phase, or a later one, adds again.
+    fn follows_destruction(&self, phase: WritePhase) -> bool {
+        self.is_pledged(phase) && self.pledged.as_ref().is_some_and(|pledged| *pledged.start() < phase)
     }
 
     /// Writes the strings and hashes that are absent, and moves them to the first phase. They overwrite
     /// nothing, so a block that only adds new jobs needs no pledge, and one round for each key.
-    async fn write_new_keys(
-        &self,
-        all: &mut [Option<Answers>],
-        phases: &mut [WritePhase],
-        progress: &mut Progress,
-        deadline: &mut Deadline<'_>,
-    ) -> Result<(), Frame> {
+    async fn write_new_keys(&mut self) -> Result<(), Frame> {
         // The condition takes the place of one command in the key's request.
-        let commands_max = self.session.service.limits.request_commands_max;
-        let is_due = |share: &Share, phase: WritePhase| {
-            phase <= WritePhase::DataRewrites
-                && share.key_items().may_add()
-                && share.items.len() < commands_max
-        };
-        let pending = self.shares.iter().zip(all.iter_mut()).zip(phases.iter());
-        let due = pending.filter(|((share, _), phase)| is_due(share, **phase)).map(|(pending, _)| pending);
+        let commands_max = self.shares.session.service.limits.request_commands_max;
+        let is_due = |phase| phase <= WritePhase::DataRewrites;
+        let due = pending(self.shares, &self.phases, &mut self.answers, is_due)
+            .filter(|(share, _)| share.key_items().may_add() && share.items.len() < commands_max)
+            .collect();
         // The first phase draws the consequences of a failure or a refusal.
-        let _flow = self.commit_phase(due.collect(), Terms::IfAbsent, progress, deadline).await?;
-        for (phase, _) in phases.iter_mut().zip(all.iter()).filter(|(_, answers)| answers.is_some()) {
+        let _flow = self.shares.commit_phase(due, Terms::IfAbsent, self.progress, &mut self.deadline).await?;
+        for (phase, _) in self.phases.iter_mut().zip(&self.answers).filter(|(_, answers)| answers.is_some()) {
             *phase = WritePhase::NewKeys;
         }
         Ok(())
     }
 
-    /// Runs the plans of some shares. A reply's size is unknown beforehand, so the plans that start together
-    /// borrow the free room in proportion to their weights. A plan that exceeds its part has no effect.
-    ///
-    /// After a fatal failure, it starts no further plan. It awaits the running ones, since the
-    /// block's error depends on whether one of them has written. It then breaks, as it does for a full reply.
-    async fn commit_phase(
-        &self,
-        mut waiting: VecDeque<Pending<'_>>,
-        terms: Terms,
-        progress: &mut Progress,
-        deadline: &mut Deadline<'_>,
-    ) -> Result<ControlFlow<()>, Frame> {
-        // The plans that need more than their part of the room. Each runs again, alone.
-        let mut postponed = VecDeque::new();
-        let mut running = FuturesUnordered::new();
-        let mut free_weight = WEIGHT_MAX;
-        let mut is_full = false;
-        let mut existing_keys = 0;
-        let is_pledged = terms == Terms::Pledged;
-        let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
-        // A checked addition has its own room.
-        let has_room = |share: &Share| is_pledged && share.key_items().may_add();
-        loop {
-            let starting = if progress.parts.has_failed() || existing_keys >= EXISTING_KEYS_MAX {
-                Vec::new()
-            } else {
-                take_next(&mut waiting, &mut postponed, free_weight, |share| !is_full || has_room(share))
-            };
-            let is_alone = running.is_empty() && starting.len() == 1;
-            let weight: usize = starting.iter().map(|(share, _)| share.weight).sum();
-            let room_bytes_per_weight = progress.free_bytes / weight.max(1);
-            let start_by = deadline.start_by();
-            free_weight -= weight;
-            for (share, place) in starting {
-                let room_bytes =
-                    if is_alone { progress.free_bytes } else { room_bytes_per_weight * share.weight };
-                progress.free_bytes -= room_bytes;
-                running.push(async move {
-                    let result = self.commit_share(share, room_bytes, terms, start_by).await;
-                    (share, place, Attempt { result, room_bytes, is_alone, start_by })
-                });
+    /// Takes the precautions that are due before a phase. Breaks if the block has ended.
+    async fn prepare(&mut self, phase: WritePhase) -> ControlFlow<()> {
+        if phase >= WritePhase::Deletes
+            && self.phases.contains(&phase)
+            && self.exposed_phases(phase).is_some()
+        {
+            self.try_final_transaction(phase).await?;
+        }
+        if self.follows_destruction(phase) {
+            // A stopping node may not have the time for both the removals and the additions.
+            if phase.only_removes() && self.shares.session.service.clients.is_stopping() {
+                self.withhold_removals(StoreError::NotReady.into());
             }
-            let Some((share, place, attempt)) = running.next().await else { break };
-            free_weight += share.weight;
-            progress.free_bytes += attempt.room_bytes;
-            match attempt.result {
-                Ok(Verdict::WatchFailed) if terms == Terms::IfAbsent => {
-                    existing_keys += 1;
-                    deadline.extend();
+        } else if self.is_pledged(phase) {
+            match self.check_additions(phase).await {
+                Ok(()) => {}
+                Err(failure) if failure.is_refusal() => {
+                    self.withheld = Some(self.progress.record_failure(failure, FailureKind::Refusal));
                 }
-                // The watched key is the only key of its block, so nothing has been written.
-                Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
-                Ok(Verdict::Committed { answers, has_written }) => {
-                    let has_fitted = progress.record_commit(self.session, share, &answers, has_written);
-                    is_full |= !has_fitted;
-                    if progress.parts.has_written() {
-                        deadline.extend();
-                    }
-                    *place = Some(Ok(answers.into_iter()));
-                }
-                // It has had no effect, and other plans have extended the deadline while it waited.
-                Err(Failure::Store(StoreError::WaitedTooLong)) if attempt.start_by < deadline.start_by() => {
-                    waiting.push_front((share, place))
-                }
-                Err(failure) if failure.lacks_room() && !attempt.is_alone => {
-                    postponed.push_back((share, place))
-                }
-                Err(failure) => {
-                    // With ample room, the plan has met a limit of its own, which says nothing about others.
-                    is_full |= failure.lacks_room() && attempt.room_bytes < ample_bytes;
-                    let kind = FailureKind::of(&failure, share, is_pledged);
-                    *place = Some(Err(progress.record_failure(failure, kind)));
-                    if kind == FailureKind::Tolerated {
-                        [&mut waiting, &mut postponed].into_iter().for_each(keep_only_pushes);
-                    }
-                }
+                Err(failure) => return self.fail(failure),
             }
         }
-        let must_stop = is_full || progress.parts.has_failed();
-        Ok(if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        ControlFlow::Continue(())
     }
 
-    async fn commit_share(
-        &self,
-        share: &Share,
-        lent_bytes: usize,
-        terms: Terms,
-        start_by: Instant,
-    ) -> Result<Verdict, Failure> {
-        let room_bytes = lent_bytes + share.reserved_bytes();
-        let is_pledged = terms == Terms::Pledged;
-        let watched = match &share.key {
-            Some(key) if terms == Terms::IfAbsent => Watched::from([(key.clone(), None)]),
-            Some(_) => self.watched.clone(),
-            // The share of the scripts without a key must not see the writes of the watched key's share.
-            None => Watched::new(),
-        };
-        let plan = Plan {
-            watched,
-            reply_bytes_max: room_bytes,
-            // Any other key may belong to a share that runs at the same time.
-            may_add_keys: false,
-            keeps_verdict: self.shares.len() == 1 || is_pledged,
-            ..Plan::new(self.session, &share.items, start_by)
-        };
-        let key = share.key.as_ref();
-        let verdict = match is_pledged {
-            true => Box::pin(pledge::fulfil(plan, key, PlanRole::of(share.key_items()))).await?,
-            false => commit::on_key(&plan, key).await?,
-        };
-        match verdict {
-            // A request that only reads is sent without its room, since it can be refused afterwards.
-            Verdict::Committed { answers, has_written: false }
-                if answers.iter().map(ItemAnswer::bytes).sum::<usize>() > room_bytes =>
-            {
-                Err(Failure::Refused(Refusal::Replies))
+    async fn check_additions(&mut self, first: WritePhase) -> Result<(), Failure> {
+        let free_bytes = &mut self.progress.free_bytes;
+        self.shares.check_additions(&self.phases, first, free_bytes, &mut self.deadline).await
+    }
+
+    /// Commits the phases from `first` on together, if they fit a transaction. Breaks if the block has ended.
+    async fn try_final_transaction(&mut self, first: WritePhase) -> ControlFlow<()> {
+        let session = self.shares.session;
+        let is_pledged = self.follows_destruction(first);
+        let is_due = |phase| phase >= first;
+        let mut due = Vec::from_iter(pending(self.shares, &self.phases, &mut self.answers, is_due));
+        // The whole block is known not to fit.
+        if due.len() == self.shares.shares.len() || !final_transaction::may_fit(&due) {
+            return ControlFlow::Continue(());
+        }
+        let start_by = self.deadline.start_by();
+        let result = final_transaction::commit(session, &mut due, self.progress, start_by, is_pledged).await;
+        let Err(failure) = result else { return ControlFlow::Break(()) };
+        if failure.is_unknown() || !(is_pledged || failure.is_refusal()) {
+            for (_, place) in due {
+                *place = Some(Err(failure.clone().into()));
             }
-            verdict => Ok(verdict),
+            return self.fail(failure);
         }
+        self.deadline.extend();
+        if !failure.is_refusal() {
+            self.withhold_removals(failure);
+        } else if is_pledged && first.only_removes() {
+            // Most limits apply only to a transaction, but a queue may also have filled since its check.
+            if let Err(failure) = self.check_additions(first).await {
+                self.withhold_removals(failure);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Gives the remaining keys that only lose data an error. The pledged additions still run.
+    fn withhold_removals(&mut self, failure: Failure) {
+        for (_, place) in pending(self.shares, &self.phases, &mut self.answers, WritePhase::only_removes) {
+            *place = Some(Err(self.progress.record_failure(failure.clone(), FailureKind::Refusal)));
+        }
+    }
+
+    fn fail(&mut self, failure: Failure) -> ControlFlow<()> {
+        self.progress.record_failure(failure, FailureKind::Fatal);
+        ControlFlow::Break(())
+    }
+
+    /// Commits the shares of a phase that are not withheld. See [`Shares::commit_phase`].
+    async fn run(&mut self, phase: WritePhase) -> Result<ControlFlow<()>, Frame> {
+        let session = self.shares.session;
+        let is_pledged = self.is_pledged(phase);
+        let mut due = VecDeque::new();
+        for (share, place) in pending(self.shares, &self.phases, &mut self.answers, |own| own == phase) {
+            let must_run = self.has_removed && share.key_items().only_adds();
+            match &self.withheld {
+                Some(error) if !must_run => *place = Some(Err(error.clone())),
+                _ => due.push_back((share, place)),
+            }
+        }
+        if is_pledged {
+            self.deadline.pledge();
+        }
+        let terms = if is_pledged { Terms::Pledged } else { Terms::Plain };
+        session.client.set_pledged(is_pledged);
+        session.has_patient_block.set(is_pledged);
+        let flow = self.shares.commit_phase(due, terms, self.progress, &mut self.deadline).await;
+        session.has_patient_block.set(false);
+        flow
+    }
+
+    /// Draws the consequences of a phase's answers. Breaks if the block has ended.
+    fn conclude(&mut self, phase: WritePhase, has_stopped: bool) -> ControlFlow<()> {
+        let is_pledged = self.is_pledged(phase);
+        let all = self.shares.shares.iter().zip(&self.answers).zip(&self.phases);
+        let results = all.filter(|(_, own)| **own == phase).map(|(result, _)| result);
+        // A full reply that has left out only reads must not separate an overwrite from its addition.
+        let has_all_writes = results.clone().all(|(share, answers)| is_written(share, answers.as_ref()));
+        let must_stop = has_stopped && !(is_pledged && has_all_writes);
+        let mut results = results.filter_map(|(share, answers)| Some((share, answers.as_ref()?)));
+        self.has_removed |= is_pledged && results.clone().any(removed_data);
+        // No push depends on a removal or on another queue, so their refusal stops no block that has
+        // destroyed data.
+        let ignores_refusals = (phase.only_removes() || phase == WritePhase::QueueRewrites)
+            && (self.has_removed || self.follows_destruction(phase));
+        if self.progress.parts.has_failed() || (must_stop && !self.has_removed && !ignores_refusals) {
+            return ControlFlow::Break(());
+        }
+        if self.withheld.is_none() && !ignores_refusals {
+            self.withheld = results.find_map(refused_write).map(withheld_after);
+            if must_stop && self.withheld.is_none() {
+                let full = StoreError::from(Failure::Refused(Refusal::Replies));
+                self.withheld = Some(self.progress.refusal.get_or_insert(full).clone());
+            }
+        }
+        ControlFlow::Continue(())
     }
 }
 
-/// What the failure of a plan means for its block.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum FailureKind {
-    /// It has had no effect, and the other plans of its phase continue.
-    Refusal,
-    /// It may have had an effect. Only the pushes of its phase continue.
-    Tolerated,
-    /// No further plan starts.
-    Fatal,
-}
-
-impl FailureKind {
-    fn of(failure: &Failure, share: &Share, is_pledged: bool) -> FailureKind {
-        // No addition depends on a key that is only read.
-        if failure.is_refusal() || (is_pledged && !share.may_write()) {
-            FailureKind::Refusal
-        } else if is_pledged && PlanRole::of(share.key_items()).is_dispensable() {
-            // The pushes must follow the removals that have run, and depend on no other.
-            FailureKind::Tolerated
-        } else {
-            FailureKind::Fatal
-        }
-    }
-}
-
-/// One run of a share's plan.
-struct Attempt {
-    result: Result<Verdict, Failure>,
-    room_bytes: usize,
-    /// Whether it had all the remaining room.
-    is_alone: bool,
-    start_by: Instant,
-}
-
-/// Removes the shares that start next, given the `weight` that the running ones leave free. It discards those
-/// on its way that may not start.
-fn take_next<'a>(
-    waiting: &mut VecDeque<Pending<'a>>,
-    postponed: &mut VecDeque<Pending<'a>>,
-    mut weight: usize,
-    may_start: impl Fn(&Share) -> bool,
-) -> Vec<Pending<'a>> {
-    postponed.retain(|(share, _)| may_start(share));
-    // A postponed share needs all the room, so nothing starts until the running ones have ended.
-    if !postponed.is_empty() {
-        let is_idle = weight == WEIGHT_MAX;
-        return if is_idle { Vec::from_iter(postponed.pop_front()) } else { Vec::new() };
-    }
-    let mut taken = Vec::new();
-    while let Some((share, place)) = waiting.pop_front_if(|(share, _)| share.weight <= weight) {
-        if may_start(share) {
-            weight -= share.weight;
-            taken.push((share, place));
-        }
-    }
-    taken
-}
-
-/// Gives the other shares an error instead of running them. Each would wait as long as the one that failed.
-fn keep_only_pushes(shares: &mut VecDeque<Pending<'_>>) {
-    shares.retain_mut(|(share, place)| {
-        let is_push = PlanRole::of(share.key_items()) == PlanRole::Push;
-        if !is_push {
-            **place = Some(Err(StoreError::refused(Cause::Overloaded, NOT_RUN_AFTER_FAILURE)));
-        }
-        is_push
-    });
-}
-
-impl Progress {
-    /// Records a failure, and returns its error.
-    fn record_failure(&mut self, failure: Failure, kind: FailureKind) -> StoreError {
-        let error = StoreError::from(failure);
-        match kind {
-            FailureKind::Refusal => _ = self.refusal.get_or_insert_with(|| error.clone()),
-            // The block's error must not deny a write in doubt.
-            FailureKind::Tolerated => _ = self.parts.record(error.is_unknown(), Ok(())),
-            FailureKind::Fatal => _ = self.parts.record::<()>(false, Err(error.clone())),
-        }
-        error
-    }
-
-    /// Accounts for the answers of a share. Returns whether they have fitted the free room. A single write
-    /// with a short reply is sent without its room, and so may exceed it.
-    fn record_commit(
-        &mut self,
-        session: &Session,
-        share: &Share,
-        answers: &[ItemAnswer],
-        has_written: bool,
-    ) -> bool {
-        self.parts.record(has_written, Ok(()));
-        self.has_handed_over_data |= has_written && session.is_linearizable() && share.may_hand_over_data();
-        // Its reserved room is no longer needed.
-        self.free_bytes += share.reserved_bytes();
-        let bytes = answers.iter().map(ItemAnswer::bytes).sum();
-        let has_fitted = bytes <= self.free_bytes;
-        self.spend(session, bytes);
-        has_fitted
-    }
-
-    /// Refuses the shares that have not run, unless the whole block has failed.
-    fn finish(&mut self, all: Vec<Option<Answers>>) -> Result<Vec<Answers>, Frame> {
-        let not_run = match self.parts.error() {
-            Some(error) if !self.has_handed_over_data => return Err(error),
-            Some(_) => StoreError::refused(Cause::Overloaded, NOT_RUN_AFTER_FAILURE),
-            // Without a failure, only a full reply keeps a share from running.
-            None => StoreError::from(Failure::Refused(Refusal::Replies)),
-        };
-        if self.parts.has_failed() || all.iter().any(Option::is_none) {
-            self.refusal.get_or_insert_with(|| not_run.clone());
-        }
-        Ok(all.into_iter().map(|answers| answers.unwrap_or_else(|| Err(not_run.clone()))).collect())
-    }
-
-    /// Accounts for a reply that is kept until the block ends.
-    pub(in crate::redis::transaction) fn spend(&mut self, session: &Session, bytes: usize) {
-        session.transaction_bytes.update(|held| held + bytes);
-        self.free_bytes = self.free_bytes.saturating_sub(bytes);
-    }
+/// The shares without answers whose phase is due.
+fn pending<'a>(
+    shares: &'a Shares<'_>,
+    phases: &[WritePhase],
+    answers: &'a mut [Option<Answers>],
+    is_due: impl Fn(WritePhase) -> bool,
+) -> impl Iterator<Item = Pending<'a>> {
+    let all = shares.shares.iter().zip(answers).zip(phases);
+    all.filter(move |((_, place), phase)| place.is_none() && is_due(**phase)).map(|(pending, _)| pending)
 }
 
 /// Whether a share has removed data, or is a removal with an unknown outcome.

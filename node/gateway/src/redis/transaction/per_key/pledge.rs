@@ -47,6 +47,8 @@ pub(super) enum PlanRole {
     Replacement,
     /// It adds elements to a queue, or is a script that may do so.
     Push,
+    /// It has all removals and pushes of its block. If it fails without effect, the pushes still run.
+    FinalTransaction,
 }
 
 impl PlanRole {
@@ -67,16 +69,16 @@ impl PlanRole {
         matches!(self, PlanRole::Removal | PlanRole::Replacement)
     }
 
-    /// Whether the plan has passed the [`check`] of the additions.
-    fn is_checked(self) -> bool {
-        self != PlanRole::Removal
+    /// Whether the plan is the block's only attempt to add some data.
+    fn is_only_addition(self) -> bool {
+        matches!(self, PlanRole::Overwrite | PlanRole::Replacement | PlanRole::Push)
     }
 
     /// The time at which a plan gives up whose client has just left.
     fn gives_up_at(self, start_by: Instant) -> Instant {
         match self {
             PlanRole::Overwrite | PlanRole::Removal | PlanRole::Replacement => start_by + DEPARTURE_GRACE,
-            PlanRole::Push => Instant::now() + PUSH_GRACE,
+            PlanRole::Push | PlanRole::FinalTransaction => Instant::now() + PUSH_GRACE,
         }
     }
 }
@@ -102,7 +104,7 @@ pub(super) async fn fulfil(plan: Plan<'_>, key: Option<&Key>, role: PlanRole) ->
         result = repeat(Plan { give_up: Some(&give_up), ..plan }, key, role) => result,
     };
     if let Err(failure) = &result
-        && role.is_checked()
+        && (role.is_only_addition() || (role == PlanRole::FinalTransaction && failure.is_unknown()))
         && session.parted.is_cancelled()
     {
         report_abandoned(session, failure);
@@ -125,14 +127,18 @@ async fn repeat(mut plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result
         if plan.give_up().is_cancelled() || may_have_left {
             return Err(failure);
         }
-        if plan.items.iter().any(Item::is_script) {
+        if role == PlanRole::FinalTransaction || plan.items.iter().any(Item::is_script) {
             wait = wait_after(&failure, wait);
+        }
+        if role == PlanRole::FinalTransaction {
+            plan.overdue_since.get_or_insert_with(|| session.store().stamp());
         }
         plan.start_by = Instant::now() + wait;
     }
 }
 
-/// The time of the next attempt. A plan with many scripts would run out of the same time in every attempt.
+/// The time of the next attempt. A plan with many scripts or keys would run out of the same time in every
+/// attempt.
 fn wait_after(failure: &Failure, wait: Duration) -> Duration {
     let needs_more = *failure == Failure::Store(StoreError::WaitedTooLong) && wait < DOUBLED_WAIT_MAX;
     if needs_more { wait * 2 } else { wait }
@@ -160,13 +166,17 @@ fn may_pass(session: &Session, role: PlanRole, failure: &Failure, began: Instant
     // The writes of a client that has left hold up the pops that would make room.
     let waits_for_room = !session.parted.is_cancelled();
     match failure {
+        // A repeated transaction no longer commits then. Its removals could undo what the client has since
+        // written through another node.
+        _ if role == PlanRole::FinalTransaction && session.ending.is_cancelled() => false,
         Failure::Store(error) if error.cause() == Cause::DiskFull => waits_for_room,
         // The collection has grown since its check. Its flush may shrink it again, or a queue's consumers.
-        Failure::Refused(Refusal::Rejected(why)) if role.is_checked() => match why {
-            Rejection::PagedTooLarge => waits_for_room && role != PlanRole::Overwrite,
-            Rejection::TooManyElements => began.elapsed() < BULK_TIMEOUT,
-            _ => false,
-        },
+        Failure::Refused(Refusal::Rejected(Rejection::PagedTooLarge)) => {
+            waits_for_room && !matches!(role, PlanRole::Overwrite | PlanRole::Removal)
+        }
+        Failure::Refused(Refusal::Rejected(Rejection::TooManyElements)) => {
+            role.is_only_addition() && began.elapsed() < BULK_TIMEOUT
+        }
         _ => is_transient(failure),
     }
 }

@@ -1,6 +1,7 @@
 //! A block that is too large for a transaction never queues the ID of a job that it has not stored.
 
 mod departures;
+mod final_transaction;
 mod pledges;
 mod rounds;
 
@@ -8,7 +9,7 @@ use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
 use anser_model::types::operation::{Command, Rejection};
 use anser_proto::client::{ClientRequest, Failure};
-use anser_proto::consensus::limits::KEYS_MAX;
+use anser_proto::consensus::limits::KEY_BYTES_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::cell::Cell;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 const QUEUEING: [&str; 4] = ["RPUSH list a", "SADD set a", "ZADD sorted 1 a", "XADD stream * job a"];
+const PADDING_KEY_BYTES: usize = 8 << 10;
 const COUNT_QUEUES: &str = "EXISTS list set sorted stream";
 
 /// A block that names its queues first, and whose two jobs together exceed a transaction.
@@ -24,6 +26,17 @@ fn large_block(last: Request) -> Vec<Request> {
     let payload = "x".repeat(9 << 20);
     let jobs = ["a", "b"].map(|job| request(&format!("SET {job} {payload}")));
     QUEUEING.map(request).into_iter().chain(jobs).chain([last]).collect()
+}
+
+/// Deletes of keys that are too long for a transaction, so that every delete of their block commits alone.
+fn padding() -> impl Iterator<Item = Request> {
+    (0..=KEY_BYTES_MAX / PADDING_KEY_BYTES)
+        .map(|number| request(&format!("DEL {number:0PADDING_KEY_BYTES$}")))
+}
+
+/// Pushes that together exceed a transaction, so that every queue of their block commits alone.
+fn large_pushes() -> [Request; 2] {
+    ["one", "two"].map(|key| request(&format!("RPUSH {key} {}", "x".repeat(9 << 20))))
 }
 
 /// Whether a request is the trial of an addition.
@@ -40,12 +53,14 @@ fn is_pledged(execute: &ExecuteRequest) -> bool {
     execute.request.keeping().is_some()
 }
 
-/// A large block that deletes `source`, and then pushes its job.
+/// A large block that deletes `source`, and then pushes its job without a final transaction.
 fn moving_block() -> Vec<Request> {
-    [request("DEL source")].into_iter().chain(large_block(request("HSET c state queued"))).collect()
+    let block = large_block(request("HSET c state queued"));
+    [request("DEL source")].into_iter().chain(block).chain(padding()).collect()
 }
 
-/// The keys of the writes since the last call, in the order in which their last writes were sent.
+/// The keys of the writes since the last call, in the order in which their last writes were sent. Omits
+/// the [`padding`].
 fn written_keys(client: &Client<'_>) -> Vec<String> {
     let key = |request: &ClientRequest| match request {
         ClientRequest::Execute(execute) if is_write(execute) => Some(execute.key.to_string()),
@@ -56,6 +71,7 @@ fn written_keys(client: &Client<'_>) -> Vec<String> {
         keys.retain(|earlier| *earlier != written);
         keys.push(written);
     }
+    keys.retain(|key| key.len() < 16);
     keys
 }
 
@@ -71,15 +87,15 @@ fn large_block_writes_its_queues_last() {
 }
 
 #[test]
-fn large_block_that_begins_with_deletes_runs_them_before_its_queues() {
+fn removals_without_a_final_transaction_precede_the_pushes() {
     Setup::real(true).run(async |client| {
-        let mut block = large_block(request("DEL result2"));
-        block.splice(..0, ["LTRIM started 1 -1", "DEL result1"].map(request));
-        block.extend(["RPUSH list b", "DEL source"].map(request));
+        let mut block = large_block(eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
+        block.splice(..0, ["LTRIM started 1 -1", "DEL result"].map(request));
+        block.extend(["DEL lease", "ZREM scheduled a", "EXPIRE job 60"].map(request));
         client.exec(block).await;
-        let expected =
-            ["a", "b", "result1", "result2", "list", "set", "sorted", "stream", "started", "source"];
-        assert_eq!(written_keys(client), expected);
+        let removals = ["result", "lease", "job", "started", "scheduled"];
+        let queues = ["scripted", "list", "set", "sorted", "stream"];
+        assert_eq!(written_keys(client), [&["a", "b"][..], &removals, &queues].concat());
     });
 }
 
@@ -118,10 +134,11 @@ fn large_block_returns_a_replaced_value_although_another_key_fails() {
     let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "old").then_some(Fault::LostReply);
     run_with_faults(fault, async |[mut client, ..], _| {
         client.run("SET c element").await;
-        let block = large_block(request("SET c new GET")).into_iter().chain([request("DEL old")]);
+        let block = large_block(request("SET c new GET")).into_iter().skip(QUEUEING.len());
+        let block = block.chain([request("DEL old")]);
         let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
-        assert_eq!(replies[6], Frame::bulk("element"));
-        assert!(is_error(&replies[7], "UNKNOWN"), "{:?}", replies[7]);
+        assert_eq!(replies[2], Frame::bulk("element"));
+        assert!(is_error(&replies[3], "UNKNOWN"), "{:?}", replies[3]);
     });
 }
 
@@ -130,17 +147,22 @@ fn large_block_that_moves_jobs_removes_none_after_a_refused_push() {
     let fault = |execute: &ExecuteRequest| {
         (execute.key.as_bytes() == "list").then_some(Fault::Refusal(Failure::DiskFull))
     };
-    for removal in ["DEL source", "LTRIM source 1 -1", "LPOP source"] {
-        run_with_faults(fault, async |[mut client, ..], _| {
-            client.run("RPUSH source a").await;
-            client.exec(large_block(request(removal))).await;
-            assert_eq!(client.run("LLEN source").await, Frame::Integer(1), "{removal}");
-        });
+    for removal in ["DEL source", "LTRIM source 1 -1", "LPOP source", "EXPIRE source 0"] {
+        // A script rules out a final transaction.
+        let script = eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted");
+        for last in [request("PING"), script] {
+            run_with_faults(fault, async |[mut client, ..], _| {
+                tokio::time::resume();
+                client.run("RPUSH source a").await;
+                client.exec(large_block(request(removal)).into_iter().chain([last])).await;
+                assert_eq!(client.run("LLEN source").await, Frame::Integer(1), "{removal}");
+            });
+        }
     }
 }
 
 #[test]
-fn large_block_that_begins_with_deletes_runs_none_after_a_refused_addition() {
+fn large_block_removes_nothing_after_a_refused_addition() {
     let fault = |execute: &ExecuteRequest| {
         (execute.key.as_bytes() == "c").then_some(Fault::Refusal(Failure::DiskFull))
     };
@@ -154,48 +176,41 @@ fn large_block_that_begins_with_deletes_runs_none_after_a_refused_addition() {
 }
 
 #[test]
-fn delete_after_the_last_push_stays_behind_it_whatever_follows() {
-    for (first, last) in
-        [("DEL old", "LLEN list"), ("DEL old", "LTRIM list 0 9"), ("EXPIRE old 9", "RPUSH list b")]
-    {
-        Setup::real(true).run(async |client| {
-            let mut block = large_block(request("DEL source"));
-            block.insert(0, request(first));
-            block.push(request(last));
-            client.exec(block).await;
-            assert_eq!(written_keys(client).last().unwrap(), "source", "{first}, {last}");
-        });
-    }
-}
-
-#[test]
-fn leading_delete_precedes_a_script_that_may_push() {
-    Setup::real(true).run(async |client| {
-        let mut block = large_block(eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
-        block.splice(..QUEUEING.len(), [request("DEL result")]);
-        client.exec(block).await;
-        assert_eq!(written_keys(client), ["a", "b", "result", "scripted"]);
+fn expiry_time_is_not_set_if_a_push_would_fail() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "list").then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("SET source job").await;
+        let block = ["RPUSH list job", "EXPIRE source 0"].map(request);
+        client.exec(block.into_iter().chain(large_pushes())).await;
+        assert_eq!(client.run("GET source").await, Frame::bulk("job"));
     });
 }
 
 #[test]
-fn reads_do_not_decide_whether_a_block_begins_with_a_delete() {
-    let moving = ["HGETALL job", "RPUSH list b", "DEL job"];
-    let clearing = ["LLEN list", "DEL job", "RPUSH list b"];
-    for (start, deletes_first) in [(moving, false), (clearing, true)] {
-        Setup::real(true).run(async |client| {
-            let mut block = large_block(request("HSET c state queued"));
-            block.splice(..0, start.map(request));
-            client.exec(block).await;
-            let written = written_keys(client);
-            let position = |key: &str| written.iter().position(|written| written == key).unwrap();
-            assert_eq!(position("job") < position("list"), deletes_first, "{written:?}");
-        });
-    }
+fn pushes_follow_an_expiry_time_although_another_removal_is_refused() {
+    run_with_faults(refuse_late, async |[mut client, ..], _| {
+        client.run("SET source job").await;
+        let block = ["RPUSH list job", "EXPIRE source 0", "DEL refused"].map(request);
+        client.exec(block.into_iter().chain(padding())).await;
+        assert_eq!(client.run("EXISTS source").await, Frame::Integer(0));
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
+    });
 }
 
 #[test]
-fn leading_delete_does_not_run_if_a_push_would_fail() {
+fn pushes_follow_an_overwrite_although_a_queue_that_loses_and_gains_data_is_refused() {
+    run_with_faults(refuse_late, async |[mut client, ..], _| {
+        client.run("SET slot job").await;
+        let block = ["SET slot moved", "RPUSH list job", "DEL refused", "SADD refused a"].map(request);
+        client.exec(block.into_iter().chain(large_pushes())).await;
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn removal_does_not_run_if_a_push_would_fail() {
     for failure in [Failure::DiskFull, Failure::Unavailable { needed: 2, alive: 1 }] {
         let fault = move |execute: &ExecuteRequest| {
             (execute.key.as_bytes() == "list" && execute.request.adds_data())
@@ -211,7 +226,7 @@ fn leading_delete_does_not_run_if_a_push_would_fail() {
 }
 
 #[test]
-fn leading_delete_does_not_run_if_the_pushes_of_a_key_exceed_a_limit() {
+fn removal_does_not_run_if_the_pushes_of_a_key_exceed_a_limit() {
     run(async |[mut client, ..], _| {
         client.run("RPUSH source a").await;
         let push = format!("RPUSH list {}", "x".repeat(9 << 20));
@@ -222,7 +237,7 @@ fn leading_delete_does_not_run_if_the_pushes_of_a_key_exceed_a_limit() {
 }
 
 #[test]
-fn push_after_a_leading_delete_outwaits_a_fault() {
+fn push_after_a_removal_outwaits_a_fault() {
     let unavailable = || Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 });
     let faults: [fn() -> Fault; 3] = [|| Fault::Refusal(Failure::DiskFull), unavailable, || Fault::LostReply];
     for (case, fault) in faults.into_iter().enumerate() {
@@ -244,7 +259,7 @@ fn push_after_a_leading_delete_outwaits_a_fault() {
 }
 
 #[test]
-fn pushes_follow_a_leading_delete_although_another_one_is_refused() {
+fn pushes_follow_a_removal_although_another_one_is_refused() {
     run(async |[mut client, ..], _| {
         client.run("RPUSH source a").await;
         client.run("SETRANGE large 9999999 x").await;
@@ -320,7 +335,8 @@ fn block_never_removes_a_job_without_its_push_in_an_outage() {
         };
         run_with_faults(fault, async |[mut client, ..], _| {
             client.run(store).await;
-            client.exec(large_block(request("HSET c state queued")).into_iter().chain(rewrite)).await;
+            let block = large_block(request("HSET c state queued")).into_iter().chain(rewrite);
+            client.exec(block.chain(large_pushes())).await;
             let copies = [client.run(has_job).await, client.run("LLEN list").await];
             assert!(copies.contains(&Frame::Integer(1)), "{store}");
         });
@@ -328,16 +344,16 @@ fn block_never_removes_a_job_without_its_push_in_an_outage() {
 }
 
 #[test]
-fn key_that_loses_and_gains_data_follows_the_additions_of_its_kind() {
+fn key_that_loses_and_gains_data_follows_the_other_jobs_and_precedes_the_other_queues() {
     Setup::real(true).run(async |client| {
         client.run("HSET hash job payload").await;
         let mut block = large_block(request("SET c queued"));
         block.splice(..0, ["HSET hash moved 1", "RPUSH rotated next"].map(request));
         block.extend(["HDEL hash job", "LTRIM rotated 1 -1"].map(request));
-        client.exec(block).await;
+        client.exec(block.into_iter().chain(large_pushes())).await;
         assert_eq!(
             written_keys(client),
-            ["a", "b", "c", "hash", "list", "set", "sorted", "stream", "rotated"]
+            ["a", "b", "c", "hash", "rotated", "list", "set", "sorted", "stream", "one", "two"]
         );
     });
 }
@@ -349,8 +365,7 @@ fn large_block_of_scripts_that_only_delete_runs_on_full_disks() {
         tokio::time::resume();
         client.run("MSET first job second job").await;
         let scripts = ["1 first", "1 second"].map(|keys| eval("return redis.call('DEL', KEYS[1])", keys));
-        let deletes = (0..KEYS_MAX).map(|number| request(&format!("DEL {number}")));
-        client.exec(scripts.into_iter().chain(deletes)).await;
+        client.exec(scripts.into_iter().chain(padding())).await;
         assert_eq!(client.run("EXISTS first second").await, Frame::Integer(0));
     });
 }

@@ -1,7 +1,7 @@
 //! Finds the failure that a block's remaining additions would meet, before the block destroys data.
 //!
 //! Each addition is sent to its key as a [trial](request::try_out). Keys share their replicas, so the
-//! additions that can meet no limit are only sampled.
+//! additions that can meet no limit are only sampled. For a hash, a read shows that at a third of the cost.
 //!
 //! Invariant: no value changes.
 
@@ -18,8 +18,8 @@ use crate::time_slice::TimeSlice;
 use anser_evaluator::Refusal;
 use anser_model::Key;
 use anser_model::types::operation::{
-    Command, KeyCommand, ListCommand, MapCommand, Rejection, ReplySize, SetCommand, SortedSetCommand,
-    StringCommand,
+    Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Rejection, Reply, ReplySize, SetCommand,
+    SortedSetCommand, StringCommand,
 };
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
 use anser_proto::drivers::transaction::fitting;
@@ -49,15 +49,13 @@ impl Shares<'_> {
             adding.filter_map(|share| Some((share.key.as_ref()?, share))).collect();
         let mut slice = TimeSlice::start();
         let mut is_first_wave = true;
-        // A bulk load queues no job, and must not pay a further round for each stored hash.
-        let is_bulk_load = !self.shares.iter().any(|share| share.key_items().may_push());
         while !waiting.is_empty() {
             slice.yield_if_spent().await;
             let wave = take_wave(&mut waiting);
             let start_by = deadline.start_by();
             let is_sample = std::mem::take(&mut is_first_wave);
             let checks = wave.iter().map(async |(key, share)| {
-                let needs_trial = is_sample || !is_harmless(self.session, share, is_bulk_load);
+                let needs_trial = is_sample || may_meet_limit(self.session, key, share, start_by).await;
                 if needs_trial { check(self.session, key, share, start_by).await } else { Ok(0) }
             });
             for ((_, share), reply_bytes) in wave.iter().zip(join_all(checks).await) {
@@ -65,7 +63,7 @@ impl Shares<'_> {
                 let further_bytes = reply_bytes?.saturating_sub(share.reserved_bytes());
                 *free_bytes =
                     free_bytes.checked_sub(further_bytes).ok_or(Failure::Refused(Refusal::Replies))?;
-                share.further_bytes.set(further_bytes);
+                share.further_bytes.update(|bytes| bytes + further_bytes);
             }
             deadline.extend();
         }
@@ -77,27 +75,51 @@ impl Shares<'_> {
     }
 }
 
-/// Whether a share has only small writes of the usual kinds, which meet no limit whatever its key holds. A
-/// stored collection may be full or have large elements, so the share must delete a collection first, unless
-/// the caller `trusts_collections`.
-fn is_harmless(session: &Session, share: &Share, trusts_collections: bool) -> bool {
+/// The circumstances in which the writes of a share can meet a limit.
+enum Risk {
+    /// They are small, and of the usual kinds. They delete a collection before they add to it.
+    None,
+    /// Likewise, but they add to a stored hash. A large one may be full, or have large elements.
+    LargeHash,
+    Any,
+}
+
+async fn may_meet_limit(session: &Session, key: &Key, share: &Share, start_by: Instant) -> bool {
+    match risk(session, share) {
+        Risk::None => false,
+        Risk::LargeHash => {
+            // A large collection replies with its summary. After a failure, the trial tries again.
+            let read = Command::Piece(PieceCommand::ReadUpTo(0));
+            !matches!(session.execute_one(key, read, start_by).await, Ok(Reply::Value(_)))
+        }
+        Risk::Any => true,
+    }
+}
+
+fn risk(session: &Session, share: &Share) -> Risk {
+    let mut risk = Risk::None;
     let mut writes = share.items.len();
     let mut bytes = 0;
     let mut has_deleted = false;
     for item in &share.items {
-        let Item::Command(_, command) = item else { return false };
+        let Item::Command(_, command) = item else { return Risk::Any };
         bytes += command.payload_bytes();
         match command {
             Command::Key(KeyCommand::Delete) => has_deleted = true,
             Command::String(StringCommand::Set { returns_old: false, .. })
             | Command::Key(KeyCommand::Expire { .. }) => {}
+            Command::Map(MapCommand::Set(fields)) if !has_deleted => {
+                risk = Risk::LargeHash;
+                writes += fields.len();
+            }
             _ => match added_elements(command) {
-                Some(elements) if has_deleted || trusts_collections => writes += elements,
-                _ => return false,
+                Some(elements) if has_deleted => writes += elements,
+                _ => return Risk::Any,
             },
         }
     }
-    writes <= HARMLESS_WRITES_MAX && bytes <= HARMLESS_BYTES_MAX.min(session.store().config().value_bytes_max)
+    let bytes_max = HARMLESS_BYTES_MAX.min(session.store().config().value_bytes_max);
+    if writes <= HARMLESS_WRITES_MAX && bytes <= bytes_max { risk } else { Risk::Any }
 }
 
 /// The number of elements in a command that only adds those to a collection.
@@ -172,7 +194,7 @@ async fn try_out(plan: &mut Plan<'_>, key: &Key, mut commands: &[Command]) -> Re
                 plan.start_by = plan.start_by.max(Instant::now() + plan.session.store().config().wait_max);
             }
             // Even a trial that was applied has had no effect.
-            Err(Failure::Store(error)) if error.is_unknown() => {
+            Err(failure) if failure.is_unknown() => {
                 prepare_repetition(plan, &mut repetitions, StoreError::WaitedTooLong.into()).await?
             }
             Err(failure) if is_transient(&failure) => {

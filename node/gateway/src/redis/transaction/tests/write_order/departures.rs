@@ -2,7 +2,7 @@
 
 use super::super::threads::{Fault, run, run_with_faults};
 use super::super::{Client, Request, eval, request};
-use super::is_pledged;
+use super::{is_pledged, large_pushes};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -91,7 +91,7 @@ fn failed_replacement_stops_no_push() {
     let mut began: Option<Instant> = None;
     let fault = move |execute: &ExecuteRequest| {
         let is_down = is_pledged(execute)
-            && execute.key.as_bytes() != "source"
+            && ["list", "stream"].iter().any(|key| execute.key.as_bytes() == key)
             && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(30);
         is_down.then(FAULTS[0])
     };
@@ -101,8 +101,8 @@ fn failed_replacement_stops_no_push() {
         let large = "x".repeat(9 << 20);
         let lines =
             ["DEL source", "DEL list", &format!("RPUSH list {large}"), "XADD stream MAXLEN 9 * job a"];
-        let block = lines.into_iter().chain([format!("SET large {large}").as_str()]).map(request).collect();
-        leave_during(client, block).await;
+        let block = lines.map(request).into_iter();
+        leave_during(client, block.chain(large_pushes()).collect()).await;
         assert_eq!(other.run("XLEN stream").await, Frame::Integer(1));
         assert_eq!(other.run("EXISTS source list").await, Frame::Integer(0));
     });

@@ -2,7 +2,7 @@
 
 use super::super::threads::{Fault, run, run_with_faults, run_with_service};
 use super::super::{Client, Request, Setup, eval, is_error, request};
-use super::{is_check, is_pledged, is_write, moving_block, written_keys};
+use super::{is_check, is_pledged, is_write, moving_block, padding, written_keys};
 use anser_model::types::operation::{Command, Rejection};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
@@ -34,13 +34,8 @@ async fn large_removals(client: &mut Client<'_>) -> Vec<Request> {
     removals
 }
 
-/// Deletes of so many keys that their block cannot be a transaction.
-fn padding() -> impl Iterator<Item = Request> {
-    (0..KEYS_MAX).map(|number| request(&format!("DEL {number}")))
-}
-
 #[test]
-fn leading_delete_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_value() {
+fn removal_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_value() {
     let read_and_push = "redis.call('LRANGE', KEYS[1], 0, -1) redis.call('RPUSH', KEYS[1], 'a')";
     let additions = [
         (2, vec![request("LRANGE list 0 -1"), request("RPUSH list a")]),
@@ -62,7 +57,7 @@ fn leading_delete_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_v
 }
 
 #[test]
-fn leading_delete_does_not_run_if_pushes_to_a_large_collection_exceed_a_transaction() {
+fn removal_does_not_run_if_pushes_to_a_large_collection_exceed_a_transaction() {
     run(async |[mut client, ..], _| {
         client.run("RPUSH source a").await;
         fill_list(&mut client, 0, 0).await;
@@ -74,7 +69,7 @@ fn leading_delete_does_not_run_if_pushes_to_a_large_collection_exceed_a_transact
 }
 
 #[test]
-fn leading_delete_does_not_run_if_only_the_replica_refuses_an_addition() {
+fn removal_does_not_run_if_only_the_replica_refuses_an_addition() {
     let fault = |execute: &ExecuteRequest| {
         let is_refused = execute.key.as_bytes() == "list" && execute.request.adds_data();
         is_refused.then(|| Fault::Refusal(Objection::TooManyPages { mib: 64 }.into()))
@@ -189,7 +184,7 @@ fn check_outwaits_a_short_outage_and_adds_nothing() {
 }
 
 #[test]
-fn push_after_a_leading_delete_outwaits_a_queue_that_others_have_filled() {
+fn push_after_a_removal_outwaits_a_queue_that_others_have_filled() {
     let mut began = None;
     let is_full = move |execute: &ExecuteRequest| {
         let is_push = execute.key.as_bytes() == "list" && is_write(execute);
@@ -219,6 +214,22 @@ fn write_to_a_full_hash_gets_its_error_without_a_wait() {
 }
 
 #[test]
+fn bulk_load_overwrites_nothing_if_a_large_hash_is_full() {
+    let fault = |execute: &ExecuteRequest| {
+        let is_full = execute.key.as_bytes() == "full" && (is_check(execute) || is_pledged(execute));
+        is_full.then_some(Fault::Limit(Rejection::PagedTooLarge))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let slots = |value| (0..KEYS_MAX).map(move |slot| request(&format!("SET slot{slot} {value}")));
+        client.exec(slots("job").chain(padding())).await;
+        client.run(&format!("HSET full large {}", "x".repeat(1 << 20))).await;
+        let reply = client.exec(slots("moved").chain([request("HSET full field job")])).await;
+        assert!(is_error(&reply, "EXECABORT"));
+        assert_eq!(client.run("GET slot0").await, Frame::bulk("job"));
+    });
+}
+
+#[test]
 fn scripts_that_only_delete_large_collections_run_on_full_disks() {
     let fault = |execute: &ExecuteRequest| is_check(execute).then_some(Fault::Refusal(Failure::DiskFull));
     run_with_faults(fault, async |[mut client, ..], _| {
@@ -227,7 +238,9 @@ fn scripts_that_only_delete_large_collections_run_on_full_disks() {
         client.run("SET first job").await;
         fill_list(&mut client, 0, 0).await;
         let scripts = ["1 first", "1 list"].map(|keys| eval("return redis.call('DEL', KEYS[1])", keys));
-        client.exec(scripts.into_iter().chain(padding())).await;
+        // With fewer keys, a script on a large collection would need a transaction.
+        let deletes = (0..KEYS_MAX).map(|number| request(&format!("DEL {number}")));
+        client.exec(scripts.into_iter().chain(deletes)).await;
         assert_eq!(client.run("EXISTS first list").await, Frame::Integer(0));
     });
 }
@@ -335,9 +348,10 @@ fn stopping_node_begins_no_overwrite_and_no_removal() {
                 service.clients.stop();
             };
             let (reply, ()) = tokio::join!(client.exec(block.into_iter().chain(padding())), stop);
-            // An error of the whole block says whether it has written.
-            assert_eq!(is_error(&reply, "UNKNOWN"), !stops_at_check, "{reply:?}");
-            assert_eq!(written_keys(&client), ["slot"]);
+            assert_eq!(reply.is_error(), stops_at_check, "{reply:?}");
+            // The first write of `slot` only finds that the key exists.
+            let expected = if stops_at_check { &["slot"][..] } else { &["slot", "list"] };
+            assert_eq!(written_keys(&client), expected);
         });
     }
 }

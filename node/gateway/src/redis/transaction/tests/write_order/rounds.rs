@@ -35,13 +35,19 @@ async fn requests_of(client: &mut Client<'_>, block: Vec<Request>) -> Vec<Execut
 
 #[test]
 fn bulk_load_needs_one_round_for_a_new_key_and_two_for_a_stored_one() {
-    let loads: [&[&str]; 3] =
-        [&["SET # value"], &["HSET # field value", "EXPIRE # 60"], &["DEL #", "HSET # field value"]];
-    for lines in loads {
+    let loads: [(&[&str], usize); 3] = [
+        (&["SET # value"], 0),
+        (&["HSET # field value", "EXPIRE # 60"], KEYS - WEIGHT_MAX),
+        (&["DEL #", "HSET # field value"], 0),
+    ];
+    for (lines, reads) in loads {
         run(async |[mut client, ..], _| {
             assert_eq!(requests_of(&mut client, for_each_key(lines)).await.len(), KEYS, "{lines:?}");
+            let requests = requests_of(&mut client, for_each_key(lines)).await;
+            let is_read = |one: &&ExecuteRequest| one.request.is_read() && !one.request.only_confirms();
+            assert_eq!(requests.iter().filter(is_read).count(), reads, "{lines:?}");
             // The search for new keys and the sample of trials have a fixed cost.
-            let further = requests_of(&mut client, for_each_key(lines)).await.len() - 2 * KEYS;
+            let further = requests.len() - reads - 2 * KEYS;
             assert!(further < 3 * WEIGHT_MAX, "{lines:?}: {further}");
         });
     }
@@ -74,16 +80,18 @@ fn block_that_overwrites_and_pushes_tries_only_a_sample_and_the_keys_that_may_me
     run(async |[mut client, ..], _| {
         let mut block = for_each_key(&["SET # value EX 60"]);
         requests_of(&mut client, block.clone()).await;
-        let others = ["HSET hash field new", "APPEND last tail", "RPUSH list a"];
+        client.run(&format!("HSET large field {}", "x".repeat(1 << 20))).await;
+        let others = ["HSET large other new", "HSET hash field new", "APPEND last tail", "RPUSH list a"];
         let replaced = ["DEL fields", "HSET fields field new", "DEL set", "SADD set a"];
         block.extend(others.into_iter().chain(replaced).map(request));
         let requests = requests_of(&mut client, block).await;
         let count = |filter: fn(&ExecuteRequest) -> bool| requests.iter().filter(|one| filter(one)).count();
         let tried =
             Vec::from_iter(requests.iter().filter(|one| is_check(one)).map(|one| one.key.to_string()));
-        assert_eq!(tried[WEIGHT_MAX..], ["hash", "last", "list"]);
+        assert_eq!(tried[WEIGHT_MAX..], ["last", "list", "large"]);
+        // The list and the set share one commit.
         assert_eq!(count(is_pledged), KEYS + 5);
-        let searches = count(|one| is_write(one) && !is_pledged(one));
+        let searches = count(|one| is_write(one) && !is_pledged(one) && one.request.transaction().is_none());
         assert!((WEIGHT_MAX..2 * WEIGHT_MAX).contains(&searches), "{searches}");
     });
 }

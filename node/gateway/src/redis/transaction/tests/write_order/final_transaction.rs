@@ -1,0 +1,207 @@
+//! A large block commits its removals and its pushes together, if they fit a transaction.
+
+use super::super::threads::{Fault, block, run, run_with_faults, run_with_service};
+use super::super::{Client, Request, is_error, request};
+use super::{is_check, is_write, large_block, large_pushes, padding};
+use anser_model::types::operation::{Rejection, TransactionCommand};
+use anser_proto::client::Failure;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+const FAILURES: [Failure; 2] = [Failure::Unavailable { needed: 2, alive: 1 }, Failure::DiskFull];
+
+/// Schedules a job, and returns a large block that moves it to `list`. It also sets the job's state.
+async fn scheduler_block(client: &mut Client<'_>, is_job_stored: bool) -> Vec<Request> {
+    client.run("ZADD scheduled 1 a").await;
+    if is_job_stored {
+        client.run("HSET job state scheduled").await;
+    }
+    large_block(request("HSET job state queued")).into_iter().chain([request("ZREM scheduled a")]).collect()
+}
+
+/// The numbers of scheduled and of queued jobs.
+async fn copies(client: &mut Client<'_>) -> [Frame; 2] {
+    [client.run("ZCARD scheduled").await, client.run("LLEN list").await]
+}
+
+/// Fails the writes of `list` for a time, from the first one on. Its trial passes.
+fn fail_queue(failure: Failure, seconds: u64) -> impl FnMut(&ExecuteRequest) -> Option<Fault> {
+    let mut began = None;
+    move |execute| {
+        let is_down = execute.key.as_bytes() == "list"
+            && is_write(execute)
+            && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(seconds);
+        is_down.then(|| Fault::Refusal(failure.clone()))
+    }
+}
+
+#[test]
+fn no_removal_erases_what_a_worker_writes_for_its_job() {
+    let cases = [
+        ["DEL lease", "SET lease worker", "EXISTS lease"],
+        ["ZREM scheduled a", "ZADD scheduled 2 a", "ZCARD scheduled"],
+        ["EXPIRE result 0", "SET result done", "EXISTS result"],
+    ];
+    for [removal, write, count] in cases {
+        for has_transaction in [true, false] {
+            run(async |[mut producer, mut worker, ..], blocked| {
+                producer.run(write).await;
+                block(&mut worker, "BLPOP list 0", blocked).await;
+                producer.fake.delay.set(Duration::from_millis(10));
+                // Each of these runs alone, so a removal behind them would be late.
+                let slow = (0..40).flat_map(|key| vec![request(&format!("LPOP absent{key}")); 300]);
+                let last = slow
+                    .chain(large_pushes().into_iter().filter(|_| !has_transaction))
+                    .chain([request(removal)]);
+                let work = async {
+                    worker.read().await;
+                    worker.run(write).await
+                };
+                let commands = large_block(request("PING")).into_iter().chain(last);
+                let (reply, written) = tokio::join!(producer.exec(commands), work);
+                assert!(!reply.is_error() && !written.is_error(), "{removal}");
+                assert_eq!(worker.run(count).await, Frame::Integer(1), "{removal}, {has_transaction}");
+            });
+        }
+    }
+}
+
+#[test]
+fn replies_of_the_final_transaction_keep_the_order_of_the_block() {
+    run(async |[mut client, ..], _| {
+        client.run("RPUSH source first second").await;
+        let last = ["LPOP source", "RPUSH list b", "GET absent", "LLEN source", "LRANGE list 0 -1"];
+        let reply = client.exec(large_block(request("PING")).into_iter().chain(last.map(request))).await;
+        let Frame::Array(replies) = reply else { panic!("it has no single replies") };
+        let list = Frame::Array(vec![Frame::bulk("a"), Frame::bulk("b")]);
+        let expected = [Frame::bulk("first"), Frame::Integer(2), Frame::Null, Frame::Integer(1), list];
+        assert_eq!(replies[7..], expected);
+    });
+}
+
+#[test]
+fn failed_final_transaction_leaves_the_job_at_its_source() {
+    for failure in FAILURES {
+        run_with_faults(fail_queue(failure, 20), async |[mut client, ..], _| {
+            let block = scheduler_block(&mut client, false).await;
+            assert!(is_error(&client.exec(block).await, "UNKNOWN only some keys were written"));
+            sleep(Duration::from_secs(30)).await;
+            assert_eq!(copies(&mut client).await, [1, 0].map(Frame::Integer));
+        });
+    }
+}
+
+#[test]
+fn final_transaction_after_an_overwrite_outwaits_a_fault_and_stays_atomic() {
+    for failure in FAILURES {
+        run_with_faults(fail_queue(failure, 20), async |[mut client, mut other, ..], _| {
+            let mut block = scheduler_block(&mut client, true).await;
+            // These commit before the transaction.
+            block.extend(padding());
+            let during_fault = async {
+                sleep(Duration::from_secs(10)).await;
+                other.run("ZCARD scheduled").await
+            };
+            let (reply, scheduled) = tokio::join!(client.exec(block), during_fault);
+            assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)), "{reply:?}");
+            assert_ne!(scheduled, Frame::Integer(0));
+            assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer));
+        });
+    }
+}
+
+#[test]
+fn outage_without_the_client_withholds_the_removals_but_not_the_pushes() {
+    let [outage, _] = FAILURES;
+    run_with_faults(fail_queue(outage, 40), async |[mut client, mut other, ..], _| {
+        let block = scheduler_block(&mut client, true).await;
+        assert!(timeout(Duration::from_secs(5), client.exec(block)).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(copies(&mut other).await, [1, 1].map(Frame::Integer));
+    });
+}
+
+#[test]
+fn commit_in_doubt_pushes_once() {
+    for (is_job_stored, outage_seconds, patience_seconds) in
+        [(false, 20, 100), (true, 20, 100), (true, 90, 5)]
+    {
+        let mut began = None;
+        let fault = move |execute: &ExecuteRequest| {
+            let is_commit = matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }));
+            let is_lost = is_commit
+                && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(outage_seconds);
+            is_lost.then_some(Fault::LostReply)
+        };
+        run_with_faults(fault, async |[mut client, mut other, ..], _| {
+            let block = scheduler_block(&mut client, is_job_stored).await;
+            let end = Instant::now() + Duration::from_secs(100);
+            let reply = timeout(Duration::from_secs(patience_seconds), client.exec(block)).await;
+            assert_eq!(matches!(reply, Ok(Frame::Array(_))), patience_seconds > outage_seconds, "{reply:?}");
+            drop(client);
+            sleep_until(end).await;
+            assert_eq!(copies(&mut other).await, [0, 1].map(Frame::Integer));
+        });
+    }
+}
+
+#[test]
+fn connection_that_is_closing_ends_the_repetitions_but_not_the_pushes() {
+    let [outage, _] = FAILURES;
+    run_with_service(fail_queue(outage, 10), async |[mut client, ..], service| {
+        let block = scheduler_block(&mut client, true).await;
+        let stop = async {
+            sleep(Duration::from_secs(5)).await;
+            service.clients.stop();
+        };
+        let (reply, ()) = tokio::join!(client.exec(block), stop);
+        let Frame::Array(replies) = reply else { panic!("it has no single replies") };
+        assert!(replies[0] == Frame::Integer(1) && replies[7].is_error(), "{replies:?}");
+    });
+}
+
+#[test]
+fn queue_that_has_filled_since_its_trial_withholds_the_removals() {
+    for why in [Rejection::PagedTooLarge, Rejection::CollectionTooLarge] {
+        let mut is_full = false;
+        let fault = move |execute: &ExecuteRequest| {
+            let is_queue = execute.key.as_bytes() == "list";
+            is_full |= is_queue && is_write(execute);
+            (is_full && is_queue && execute.request.adds_data()).then_some(Fault::Limit(why))
+        };
+        run_with_faults(fault, async |[mut client, mut other, ..], _| {
+            let block = scheduler_block(&mut client, true).await;
+            let reply = timeout(Duration::from_secs(20), client.exec(block)).await;
+            // Consumers may shorten the queue, so the block waits for that.
+            assert_eq!(reply.is_err(), why == Rejection::PagedTooLarge, "{reply:?}");
+            drop(client);
+            sleep(Duration::from_secs(60)).await;
+            assert_eq!(copies(&mut other).await, [1, 0].map(Frame::Integer), "{why}");
+        });
+    }
+}
+
+#[test]
+fn failure_of_the_final_transaction_is_the_error_of_its_commands() {
+    let [_, full] = FAILURES;
+    run_with_faults(fail_queue(full, 20), async |[mut client, ..], _| {
+        let mut block = scheduler_block(&mut client, false).await;
+        // The client needs the single replies for this one.
+        block.push(request("SET new value GET"));
+        let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
+        assert!(is_error(&replies[0], "OOM") && is_error(&replies[7], "OOM"), "{replies:?}");
+    });
+}
+
+#[test]
+fn final_transaction_needs_no_trials() {
+    let fault = |execute: &ExecuteRequest| is_check(execute).then_some(Fault::Refusal(Failure::NotAllowed));
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = scheduler_block(&mut client, false).await;
+        client.exec(block).await;
+        assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer));
+    });
+}
