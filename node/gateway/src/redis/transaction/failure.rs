@@ -35,6 +35,15 @@ impl Failure {
         matches!(self, Failure::Store(error) if error.is_unknown())
     }
 
+    /// Whether a transaction has not got or kept its locks in time. A proposer reports a wait for a lock as
+    /// overload, and a batch's peeks may have missed that lock.
+    pub(super) fn is_contention(&self) -> bool {
+        matches!(
+            self,
+            Failure::Store(StoreError::Locked | StoreError::WaitedTooLong | StoreError::Overloaded)
+        )
+    }
+
     /// Whether the commands might succeed with more room for their replies.
     pub(super) fn lacks_room(&self) -> bool {
         matches!(self, Failure::Refused(Refusal::Replies | Refusal::Rejected(Rejection::ReplyTooLarge)))

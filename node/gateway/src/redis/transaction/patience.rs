@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 /// A transaction sends one round of requests for each so many keys, besides its first lock and its commit.
 const KEYS_PER_ROUND: usize = 128;
 /// A block that other transactions keep from its keys starts no further attempt after this time.
-const CONTENTION_WAIT_MAX: Duration = Duration::from_secs(30);
+pub(super) const CONTENTION_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The pause before such an attempt.
 const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
 /// The pause before a further attempt during an outage.
@@ -88,11 +88,7 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     let outage_ends_at = (store.config().wait_max > WAIT_MAX_DEFAULT).then_some(plan.start_by);
     loop {
         let result = commit::across_keys(plan).await;
-        // A proposer reports a wait for a lock as overload, and the batch's peeks may have missed that lock.
-        let has_waited = matches!(
-            result,
-            Err(Failure::Store(StoreError::Locked | StoreError::WaitedTooLong | StoreError::Overloaded))
-        );
+        let has_waited = result.as_ref().is_err_and(Failure::is_contention);
         let is_outage = matches!(
             &result,
             Err(Failure::Store(error)) if matches!(error.cause(), Cause::TooFewReplicas | Cause::TimedOut)

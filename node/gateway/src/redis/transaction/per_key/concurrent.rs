@@ -98,7 +98,7 @@ impl Shares<'_> {
                 Ok(Verdict::Committed { answers, has_written }) => {
                     let has_fitted = progress.record_commit(self.session, share, &answers, has_written);
                     is_full |= !has_fitted;
-                    if progress.parts.has_written() {
+                    if progress.advances_by_reads || progress.parts.has_written() {
                         deadline.extend();
                     }
                     *place = Some(Ok(answers.into_iter()));

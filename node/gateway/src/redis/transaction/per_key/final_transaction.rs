@@ -14,6 +14,10 @@ use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, check_keys};
 use tokio::time::Instant;
 
+/// A lock replicates its key's value. With many more keys, the transaction could hold a busy queue for so
+/// long that its workers abort every attempt.
+const KEYS_MAX: usize = 512;
+
 /// Whether nothing that is known before a request rules out a transaction of these shares. Scripts do, since
 /// a transaction evaluates all of them several times within its timeout.
 pub(super) fn may_fit(shares: &[Pending<'_>]) -> bool {
@@ -26,7 +30,8 @@ pub(super) fn may_fit(shares: &[Pending<'_>]) -> bool {
             Item::Reply(_) | Item::Step(_) => {}
         }
     }
-    check_keys(shares.len(), keys.map(|key| key.as_bytes().len()).sum()).is_ok()
+    shares.len() <= KEYS_MAX
+        && check_keys(shares.len(), keys.map(|key| key.as_bytes().len()).sum()).is_ok()
         && written_bytes <= COMMAND_BYTES_MAX
 }
 

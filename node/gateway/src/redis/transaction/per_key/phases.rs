@@ -108,10 +108,9 @@ impl<'a> Phases<'a> {
 
     /// Takes the precautions that are due before a phase. Breaks if the block has ended.
     async fn prepare(&mut self, phase: WritePhase) -> ControlFlow<()> {
-        if phase >= WritePhase::Deletes
-            && self.phases.contains(&phase)
-            && self.exposed_phases(phase).is_some()
-        {
+        let has_keys =
+            pending(self.shares, &self.phases, &mut self.answers, |own| own == phase).next().is_some();
+        if phase >= WritePhase::Deletes && has_keys && self.exposed_phases(phase).is_some() {
             self.try_final_transaction(phase).await?;
         }
         if self.follows_destruction(phase) {
@@ -149,17 +148,19 @@ impl<'a> Phases<'a> {
         let start_by = self.deadline.start_by();
         let result = final_transaction::commit(session, &mut due, self.progress, start_by, is_pledged).await;
         let Err(failure) = result else { return ControlFlow::Break(()) };
-        if failure.is_unknown() || !(is_pledged || failure.is_refusal()) {
+        // Most limits apply only to a transaction, and single keys need no locks.
+        let may_divide = failure.is_refusal() || (failure.is_contention() && self.deadline.is_awaited());
+        if failure.is_unknown() || !(is_pledged || may_divide) {
             for (_, place) in due {
                 *place = Some(Err(failure.clone().into()));
             }
             return self.fail(failure);
         }
         self.deadline.extend();
-        if !failure.is_refusal() {
+        if !may_divide {
             self.withhold_removals(failure);
         } else if is_pledged && first.only_removes() {
-            // Most limits apply only to a transaction, but a queue may also have filled since its check.
+            // A queue may have filled since its check.
             if let Err(failure) = self.check_additions(first).await {
                 self.withhold_removals(failure);
             }

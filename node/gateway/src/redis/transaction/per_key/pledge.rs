@@ -5,7 +5,7 @@
 //! data, the keys that only gain data run even after the refusal of another key.
 //!
 //! Invariant (I-333): the first pledged phase starts only after the remaining additions have passed their
-//! [`check`]. From then on, no outage, full disk or full queue ends them while its client is connected.
+//! [`check`]. From then on, no outage, full disk or full queue ends them while its client is known to be connected.
 //! A client's departure alone does not end them either, since it may only have timed out.
 
 mod check;
@@ -15,6 +15,7 @@ use crate::redis::session::Session;
 use crate::redis::transaction::commit;
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::DEPARTURE_GRACE;
+use crate::redis::transaction::patience::CONTENTION_WAIT_MAX;
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use crate::redis::transaction::write_order::KeyItems;
 use crate::store::{BULK_TIMEOUT, StoreError};
@@ -29,6 +30,8 @@ use tokio_util::sync::CancellationToken;
 const LOG_TARGET: &str = "anser_gateway::transaction";
 /// The pause after an attempt without effect.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// That of a final transaction, whose locks delay the consumers that may have to make room for it.
+const TRANSACTION_PAUSE: Duration = Duration::from_secs(1);
 /// The time of an attempt with scripts doubles until it exceeds this.
 const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
@@ -75,9 +78,12 @@ impl PlanRole {
     }
 
     /// The time at which a plan gives up whose client has just left.
-    fn gives_up_at(self, start_by: Instant) -> Instant {
+    fn gives_up_at(self, session: &Session, start_by: Instant) -> Instant {
         match self {
-            PlanRole::Overwrite | PlanRole::Removal | PlanRole::Replacement => start_by + DEPARTURE_GRACE,
+            // The deadline of a block with many keys may be far off.
+            PlanRole::Overwrite | PlanRole::Removal | PlanRole::Replacement => {
+                start_by.min(Instant::now() + session.store().config().wait_max) + DEPARTURE_GRACE
+            }
             PlanRole::Push | PlanRole::FinalTransaction => Instant::now() + PUSH_GRACE,
         }
     }
@@ -93,7 +99,7 @@ pub(super) async fn fulfil(plan: Plan<'_>, key: Option<&Key>, role: PlanRole) ->
     let give_up = CancellationToken::new();
     let end_grace = async {
         session.parted.cancelled().await;
-        sleep_until(role.gives_up_at(start_by)).await;
+        sleep_until(role.gives_up_at(session, start_by)).await;
         give_up.cancel();
         std::future::pending().await
     };
@@ -117,17 +123,18 @@ async fn repeat(mut plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result
     let session = plan.session;
     let began = Instant::now();
     let mut wait = session.store().config().wait_max;
+    let pause = if role == PlanRole::FinalTransaction { TRANSACTION_PAUSE } else { RETRY_PAUSE };
     loop {
         let failure = match commit::on_key(&plan, key).await {
             Err(failure) if may_pass(session, role, &failure, began) => failure,
             result => return result,
         };
-        plan.give_up().run_until_cancelled(sleep(RETRY_PAUSE)).await;
+        plan.give_up().run_until_cancelled(sleep(pause)).await;
         let may_have_left = session.is_end_hidden.get() && began.elapsed() >= HIDDEN_END_WAIT_MAX;
         if plan.give_up().is_cancelled() || may_have_left {
             return Err(failure);
         }
-        if role == PlanRole::FinalTransaction || plan.items.iter().any(Item::is_script) {
+        if plan.items.iter().any(Item::is_script) {
             wait = wait_after(&failure, wait);
         }
         if role == PlanRole::FinalTransaction {
@@ -137,8 +144,7 @@ async fn repeat(mut plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result
     }
 }
 
-/// The time of the next attempt. A plan with many scripts or keys would run out of the same time in every
-/// attempt.
+/// The time of the next attempt. A plan with many scripts would run out of the same time in every attempt.
 fn wait_after(failure: &Failure, wait: Duration) -> Duration {
     let needs_more = *failure == Failure::Store(StoreError::WaitedTooLong) && wait < DOUBLED_WAIT_MAX;
     if needs_more { wait * 2 } else { wait }
@@ -169,6 +175,9 @@ fn may_pass(session: &Session, role: PlanRole, failure: &Failure, began: Instant
         // A repeated transaction no longer commits then. Its removals could undo what the client has since
         // written through another node.
         _ if role == PlanRole::FinalTransaction && session.ending.is_cancelled() => false,
+        _ if role == PlanRole::FinalTransaction && failure.is_contention() => {
+            began.elapsed() < CONTENTION_WAIT_MAX
+        }
         Failure::Store(error) if error.cause() == Cause::DiskFull => waits_for_room,
         // The collection has grown since its check. Its flush may shrink it again, or a queue's consumers.
         Failure::Refused(Refusal::Rejected(Rejection::PagedTooLarge)) => {

@@ -73,6 +73,20 @@ fn outage_without_the_client_ends_the_deletes_but_not_the_pushes() {
 }
 
 #[test]
+fn delete_without_its_client_gives_up_soon_although_its_block_is_long() {
+    let fault = outage("0", 15, FAULTS[0]);
+    run_with_faults(fault, async |[mut client, mut other, ..], _| {
+        client.run("SET 0 job").await;
+        let deletes = (0..8 * KEYS_MAX).map(|key| request(&format!("DEL {key}")));
+        let block = deletes.chain([request("RPUSH list a")]);
+        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(other.run("GET 0").await, Frame::bulk("job"));
+    });
+}
+
+#[test]
 fn failed_delete_ends_the_other_deletes() {
     let fault = |execute: &ExecuteRequest| {
         (execute.key.as_bytes() == "500" && is_pledged(execute))

@@ -197,6 +197,34 @@ fn failure_of_the_final_transaction_is_the_error_of_its_commands() {
 }
 
 #[test]
+fn final_transaction_that_never_gets_its_locks_runs_per_key() {
+    let fault = |execute: &ExecuteRequest| {
+        execute.request.transaction().is_some().then_some(Fault::Refusal(Failure::Overloaded))
+    };
+    for is_job_stored in [false, true] {
+        run_with_faults(fault, async |[mut client, ..], _| {
+            let block = scheduler_block(&mut client, is_job_stored).await;
+            client.exec(block).await;
+            assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer), "{is_job_stored}");
+        });
+    }
+}
+
+#[test]
+fn many_deletes_precede_the_final_transaction_and_are_not_locked() {
+    let fault = |execute: &ExecuteRequest| {
+        assert!(!execute.key.as_bytes().starts_with(b"old") || execute.request.transaction().is_none());
+        None
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let mut block = scheduler_block(&mut client, false).await;
+        block.extend((0..1000).map(|key| request(&format!("DEL old{key}"))));
+        client.exec(block).await;
+        assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer));
+    });
+}
+
+#[test]
 fn final_transaction_needs_no_trials() {
     let fault = |execute: &ExecuteRequest| is_check(execute).then_some(Fault::Refusal(Failure::NotAllowed));
     run_with_faults(fault, async |[mut client, ..], _| {

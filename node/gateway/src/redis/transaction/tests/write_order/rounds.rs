@@ -54,6 +54,15 @@ fn bulk_load_needs_one_round_for_a_new_key_and_two_for_a_stored_one() {
 }
 
 #[test]
+fn slow_reads_leave_time_for_the_push_behind_them() {
+    run(async |[mut client, ..], _| {
+        client.fake.delay.set(Duration::from_millis(200));
+        let block = [request("SADD seen a")].into_iter().chain(for_each_key(&["HGET # state"]));
+        requests_of(&mut client, block.collect()).await;
+    });
+}
+
+#[test]
 fn load_of_new_keys_that_fills_the_disks_fails_at_once() {
     let mut writes = 0;
     let fault = move |execute: &ExecuteRequest| {
