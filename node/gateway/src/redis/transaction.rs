@@ -46,7 +46,7 @@ use crate::config::Multi;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::pubsub::Audience;
 use crate::redis::session::{Session, SessionLimits, WatchState, Watched, unexpected_reply};
-use crate::store::{StoreError, transfer_time};
+use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::ring::Permission;
 use anser_model::types::operation::{Command, KeyCommand, Reply};
@@ -58,14 +58,10 @@ use block::{DISCARDED, QueuedBlock, aborted, discarded};
 use foldhash::HashMap;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// The memory of a queued command, besides its arguments.
 const QUEUED_OVERHEAD_BYTES: usize = 256;
-/// The additional time to start a transaction's requests, for each key. Its client gets no reply meanwhile,
-/// so progress extends it only in a block that must not stop halfway.
-const WAIT_PER_KEY: Duration = Duration::from_micros(500);
 const NO_KEYSPACE_COMMAND: &str = "a command on all keys cannot be atomic; send it outside the transaction";
 const NO_SESSION_COMMAND: &str =
     "AUTH, HELLO and SELECT of another database are not allowed in a transaction; send them before MULTI";
@@ -344,8 +340,7 @@ impl MultiBlock {
         {
             return error.frame();
         }
-        let key_count = u32::try_from(self.keys.len()).unwrap_or(u32::MAX);
-        let allowance = WAIT_PER_KEY * key_count + transfer_time(self.bytes);
+        let allowance = pace::allowance(self.keys.len(), self.bytes);
         let only_watched = watched.keys().filter(|key| !self.keys.contains_key(*key));
         let keys = self.keys.keys().chain(only_watched).cloned().collect();
         let queued = QueuedBlock {

@@ -5,6 +5,7 @@
 
 use super::plan::Item;
 use crate::redis::session::Session;
+use crate::store::transfer_time;
 use anser_model::types::operation::ReplySize;
 use anser_proto::Tick;
 use std::time::Duration;
@@ -16,6 +17,10 @@ pub(super) const WEIGHT_MAX: usize = 256;
 pub(super) const READ_WEIGHT: usize = 4;
 /// A plan weighs one more for each multiple of this size, which bounds the data in flight.
 const BYTES_PER_WEIGHT: usize = 32 << 10;
+
+/// The additional time to start a transaction's requests, for each key. Its client gets no reply meanwhile,
+/// so progress extends it only in a block that must not stop halfway.
+const WAIT_PER_KEY: Duration = Duration::from_micros(500);
 
 /// Without its client, a pledged block destroys data only until its deadline has passed by this much. A later
 /// write could undo what the client has since written through another node.
@@ -36,6 +41,11 @@ pub(super) fn weight(session: &Session, items: &[Item]) -> usize {
     }
     let least = if is_plain_write { 1 } else { READ_WEIGHT };
     (least + bytes / BYTES_PER_WEIGHT).min(WEIGHT_MAX)
+}
+
+/// The time that commands get for their size, beyond the usual wait.
+pub(super) fn allowance(keys: usize, bytes: usize) -> Duration {
+    WAIT_PER_KEY * u32::try_from(keys).unwrap_or(u32::MAX) + transfer_time(bytes)
 }
 
 /// The latest start of a block's remaining plans.

@@ -9,8 +9,8 @@ use super::pledge::{self, PlanRole};
 use super::progress::Progress;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction::failure::Failure;
-use crate::redis::transaction::patience;
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
+use crate::redis::transaction::{pace, patience};
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, check_keys};
 use tokio::time::Instant;
 
@@ -22,17 +22,22 @@ const KEYS_MAX: usize = 512;
 /// a transaction evaluates all of them several times within its timeout.
 pub(super) fn may_fit(shares: &[Pending<'_>]) -> bool {
     let keys = shares.iter().filter_map(|(share, _)| share.key.as_ref());
-    let mut written_bytes = 0;
-    for item in shares.iter().flat_map(|(share, _)| &share.items) {
-        match item {
-            Item::Script(_) => return false,
-            Item::Command(_, command) => written_bytes += command.payload_bytes(),
-            Item::Reply(_) | Item::Step(_) => {}
-        }
-    }
-    shares.len() <= KEYS_MAX
+    !items(shares).any(Item::is_script)
+        && shares.len() <= KEYS_MAX
         && check_keys(shares.len(), keys.map(|key| key.as_bytes().len()).sum()).is_ok()
-        && written_bytes <= COMMAND_BYTES_MAX
+        && written_bytes(shares) <= COMMAND_BYTES_MAX
+}
+
+fn items<'a>(shares: &'a [Pending<'_>]) -> impl Iterator<Item = &'a Item> {
+    shares.iter().flat_map(|(share, _)| &share.items)
+}
+
+fn written_bytes(shares: &[Pending<'_>]) -> usize {
+    let bytes = |item: &Item| match item {
+        Item::Command(_, command) => command.payload_bytes(),
+        Item::Reply(_) | Item::Step(_) | Item::Script(_) => 0,
+    };
+    items(shares).map(bytes).sum()
 }
 
 /// Gives all shares their answers, or none. `is_pledged` tells whether an earlier phase may have destroyed
@@ -44,8 +49,12 @@ pub(super) async fn commit(
     start_by: Instant,
     is_pledged: bool,
 ) -> Result<(), Failure> {
+    // The deadline of a block with many keys may be far off, and the first attempt commits even without its
+    // client. Its removals could then undo a later write through another node.
+    let wait = session.store().config().wait_max + pace::allowance(shares.len(), written_bytes(shares));
+    let start_by = start_by.min(Instant::now() + wait);
     // No item uses two keys, so only the order within each share matters.
-    let items = Vec::from_iter(shares.iter().flat_map(|(share, _)| share.items.iter().cloned()));
+    let items = Vec::from_iter(items(shares).cloned());
     let reserved_bytes: usize = shares.iter().map(|(share, _)| share.reserved_bytes()).sum();
     let mut plan = Plan {
         reply_bytes_max: progress.free_bytes + reserved_bytes,

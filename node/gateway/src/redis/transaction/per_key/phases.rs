@@ -137,35 +137,55 @@ impl<'a> Phases<'a> {
 
     /// Commits the phases from `first` on together, if they fit a transaction. Breaks if the block has ended.
     async fn try_final_transaction(&mut self, first: WritePhase) -> ControlFlow<()> {
+        while let Some(failure) = self.attempt_final_transaction(first).await? {
+            self.deadline.extend();
+            if !self.may_divide(&failure) {
+                self.withhold_removals(failure);
+                break;
+            }
+            if !self.follows_destruction(first) || !first.only_removes() {
+                break;
+            }
+            // A queue may have filled since its check.
+            let Err(obstacle) = self.check_additions(first).await else { break };
+            // Calls that queue up during an outage fail as they do under contention.
+            let is_outage = failure.is_contention() && !obstacle.is_refusal();
+            let has_client = self.deadline.is_awaited() && !self.shares.session.is_end_hidden.get();
+            if !(is_outage && has_client) {
+                self.withhold_removals(obstacle);
+                break;
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Breaks if the block has ended. Otherwise the transaction has had no effect: it has met the returned
+    /// failure, or the phases do not fit it.
+    async fn attempt_final_transaction(&mut self, first: WritePhase) -> ControlFlow<(), Option<Failure>> {
         let session = self.shares.session;
         let is_pledged = self.follows_destruction(first);
         let is_due = |phase| phase >= first;
         let mut due = Vec::from_iter(pending(self.shares, &self.phases, &mut self.answers, is_due));
         // The whole block is known not to fit.
         if due.len() == self.shares.shares.len() || !final_transaction::may_fit(&due) {
-            return ControlFlow::Continue(());
+            return ControlFlow::Continue(None);
         }
         let start_by = self.deadline.start_by();
         let result = final_transaction::commit(session, &mut due, self.progress, start_by, is_pledged).await;
         let Err(failure) = result else { return ControlFlow::Break(()) };
-        // Most limits apply only to a transaction, and single keys need no locks.
-        let may_divide = failure.is_refusal() || (failure.is_contention() && self.deadline.is_awaited());
-        if failure.is_unknown() || !(is_pledged || may_divide) {
-            for (_, place) in due {
-                *place = Some(Err(failure.clone().into()));
-            }
-            return self.fail(failure);
+        if !failure.is_unknown() && (is_pledged || self.may_divide(&failure)) {
+            return ControlFlow::Continue(Some(failure));
         }
-        self.deadline.extend();
-        if !may_divide {
-            self.withhold_removals(failure);
-        } else if is_pledged && first.only_removes() {
-            // A queue may have filled since its check.
-            if let Err(failure) = self.check_additions(first).await {
-                self.withhold_removals(failure);
-            }
+        for (_, place) in pending(self.shares, &self.phases, &mut self.answers, is_due) {
+            *place = Some(Err(failure.clone().into()));
         }
-        ControlFlow::Continue(())
+        self.fail(failure).map_continue(|()| None)
+    }
+
+    /// Whether the keys of a final transaction may run one by one after its failure. Most limits apply only
+    /// to a transaction, and single keys need no locks.
+    fn may_divide(&self, failure: &Failure) -> bool {
+        failure.is_refusal() || (failure.is_contention() && self.deadline.is_awaited())
     }
 
     /// Gives the remaining keys that only lose data an error. The pledged additions still run.

@@ -124,12 +124,19 @@ async fn repeat(mut plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result
     let began = Instant::now();
     let mut wait = session.store().config().wait_max;
     let pause = if role == PlanRole::FinalTransaction { TRANSACTION_PAUSE } else { RETRY_PAUSE };
+    // The time that counts against the limits of `may_pass`.
+    let mut waited = Duration::ZERO;
     loop {
+        let attempted = Instant::now();
         let failure = match commit::on_key(&plan, key).await {
-            Err(failure) if may_pass(session, role, &failure, began) => failure,
+            Err(failure) if may_pass(session, role, &failure, waited + attempted.elapsed()) => failure,
             result => return result,
         };
         plan.give_up().run_until_cancelled(sleep(pause)).await;
+        // An outage is no reason to divide a transaction.
+        if role != PlanRole::FinalTransaction || failure.is_contention() {
+            waited += attempted.elapsed();
+        }
         let may_have_left = session.is_end_hidden.get() && began.elapsed() >= HIDDEN_END_WAIT_MAX;
         if plan.give_up().is_cancelled() || may_have_left {
             return Err(failure);
@@ -167,24 +174,22 @@ fn is_transient(failure: &Failure) -> bool {
         || *failure == Failure::Stopped(Stop::Busy)
 }
 
-/// Whether a plan that `began` at this time tries again after a failure.
-fn may_pass(session: &Session, role: PlanRole, failure: &Failure, began: Instant) -> bool {
+/// Whether a plan that has `waited` so long tries again after a failure.
+fn may_pass(session: &Session, role: PlanRole, failure: &Failure, waited: Duration) -> bool {
     // The writes of a client that has left hold up the pops that would make room.
     let waits_for_room = !session.parted.is_cancelled();
     match failure {
         // A repeated transaction no longer commits then. Its removals could undo what the client has since
         // written through another node.
         _ if role == PlanRole::FinalTransaction && session.ending.is_cancelled() => false,
-        _ if role == PlanRole::FinalTransaction && failure.is_contention() => {
-            began.elapsed() < CONTENTION_WAIT_MAX
-        }
+        _ if role == PlanRole::FinalTransaction && failure.is_contention() => waited < CONTENTION_WAIT_MAX,
         Failure::Store(error) if error.cause() == Cause::DiskFull => waits_for_room,
         // The collection has grown since its check. Its flush may shrink it again, or a queue's consumers.
         Failure::Refused(Refusal::Rejected(Rejection::PagedTooLarge)) => {
             waits_for_room && !matches!(role, PlanRole::Overwrite | PlanRole::Removal)
         }
         Failure::Refused(Refusal::Rejected(Rejection::TooManyElements)) => {
-            role.is_only_addition() && began.elapsed() < BULK_TIMEOUT
+            role.is_only_addition() && waited < BULK_TIMEOUT
         }
         _ => is_transient(failure),
     }

@@ -5,6 +5,7 @@ use super::super::{Client, Request, is_error, request};
 use super::{is_check, is_write, large_block, large_pushes, padding};
 use anser_model::types::operation::{Rejection, TransactionCommand};
 use anser_proto::client::Failure;
+use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::time::Duration;
@@ -208,6 +209,59 @@ fn final_transaction_that_never_gets_its_locks_runs_per_key() {
             assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer), "{is_job_stored}");
         });
     }
+}
+
+#[test]
+fn outage_that_resembles_contention_does_not_divide_the_final_transaction() {
+    let mut began: Option<Instant> = None;
+    let fault = move |execute: &ExecuteRequest| {
+        let is_queue = execute.key.as_bytes() == "list";
+        if is_queue && is_write(execute) {
+            began.get_or_insert_with(Instant::now);
+        }
+        let is_down = is_queue && began.is_some_and(|began| began.elapsed() < Duration::from_secs(100));
+        is_down.then_some(Fault::Refusal(Failure::Overloaded))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = scheduler_block(&mut client, true).await;
+        client.exec(block).await;
+        assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer));
+    });
+}
+
+#[test]
+fn time_in_an_outage_does_not_count_as_contention() {
+    let mut began: Option<Instant> = None;
+    let fault = move |execute: &ExecuteRequest| {
+        if execute.key.as_bytes() != "list" || !is_write(execute) {
+            return None;
+        }
+        assert!(execute.request.transaction().is_some(), "the push runs alone");
+        let [outage, _] = FAILURES;
+        match began.get_or_insert_with(Instant::now).elapsed().as_secs() {
+            0..40 => Some(Fault::Refusal(outage)),
+            40..60 => Some(Fault::Refusal(Failure::Overloaded)),
+            _ => None,
+        }
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = scheduler_block(&mut client, true).await;
+        client.exec(block).await;
+        assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer));
+    });
+}
+
+#[test]
+fn final_transaction_without_its_client_gives_up_soon_although_its_block_is_long() {
+    run_with_faults(fail_queue(Failure::Overloaded, 12), async |[mut client, mut other, ..], _| {
+        client.run("SET lease old").await;
+        let jobs = (0..8 * KEYS_MAX).map(|job| request(&format!("SET {job} job")));
+        let block = jobs.chain(["DEL lease", "RPUSH list a"].map(request));
+        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(other.run("GET lease").await, Frame::bulk("old"));
+    });
 }
 
 #[test]
