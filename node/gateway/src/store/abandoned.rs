@@ -8,6 +8,9 @@
 //! before. A client that has left waits only for those that have left earlier, so the waits form no cycle. A
 //! script names its undeclared keys only as it runs, and so fails if a later write has not waited for it.
 //!
+//! Large writes may take much longer than a command waits to start. A Redis client outwaits them nevertheless,
+//! since a worker that gets an error for another client's timeout may exit.
+//!
 //! Each abandoned connection or request has one entry, whose size the limits on its commands bound.
 
 use super::{Store, StoreError};
@@ -18,11 +21,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The most keys of later writes that are remembered. Beyond it, every key counts as written.
 const LATER_WRITES_MAX: usize = 65_536;
+/// Writes to more keys, or with more data, are large.
+const SMALL_KEYS_MAX: usize = 1024;
+const SMALL_BYTES_MAX: usize = 4 << 20;
+/// The longest wait for the large writes of one client.
+const LARGE_WAIT_MAX: Duration = Duration::from_secs(300);
 
 /// The data that a command may change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -38,6 +47,8 @@ pub(crate) struct WriteSet {
     pub targets: HashSet<WriteTarget>,
     /// Whether a script may write further keys.
     pub is_open: bool,
+    /// The data in the commands, as far as it is known.
+    pub payload_bytes: usize,
 }
 
 /// Whether a script may write keys that it has not declared.
@@ -63,6 +74,8 @@ pub(super) struct AbandonedWrites {
 struct EntryTable {
     entries: BTreeMap<u64, Entry>,
     by_target: HashMap<WriteTarget, BTreeSet<u64>>,
+    /// The entries with large writes.
+    large: BTreeSet<u64>,
     next_number: u64,
     /// The number of entries that are [open](WriteSet::is_open).
     open_entries: usize,
@@ -113,20 +126,31 @@ impl Store {
 
     /// Waits, until `start_by`, for the abandoned writes that precede a write. `own` is the
     /// [number](Abandonment::number) of its own client, if that has left. The caller must hold no lock.
+    ///
+    /// Until `patience` is cancelled, the time for large writes does not count. Returns the new `start_by`.
     pub(crate) async fn outwait_abandoned(
         &self,
         targets: &[WriteTarget],
         own: Option<u64>,
-        start_by: Instant,
-    ) -> Result<(), StoreError> {
+        mut start_by: Instant,
+        patience: Option<&CancellationToken>,
+    ) -> Result<Instant, StoreError> {
         if !self.has_abandoned_writes() {
-            return Ok(());
+            return Ok(start_by);
         }
         let table = &self.node_wide().abandoned.table;
-        // A fixed position bounds the loop: each round outwaits one of the entries before it.
+        // A fixed position bounds the loops: each round outwaits one of the entries before it.
         let position = own.unwrap_or_else(|| lock(table).next_number);
+        let next_large = || lock(table).large_before(targets, position);
+        while let Some(patience) = patience
+            && let Some(ended) = next_large()
+        {
+            let wait = patience.run_until_cancelled(ended.cancelled());
+            let Some(()) = self.wait_to_start(Instant::now() + LARGE_WAIT_MAX, wait).await? else { break };
+            start_by = start_by.max(Instant::now() + self.config().wait_max);
+        }
         loop {
-            let Some(ended) = lock(table).start_write(targets, position) else { return Ok(()) };
+            let Some(ended) = lock(table).start_write(targets, position) else { return Ok(start_by) };
             self.wait_to_start(start_by, ended.cancelled()).await?;
         }
     }
@@ -156,7 +180,10 @@ impl EntryTable {
         let number = self.next_number;
         self.next_number += 1;
         self.open_entries += usize::from(writes.is_open);
-        let empty = WriteSet { targets: HashSet::default(), is_open: writes.is_open };
+        if writes.targets.len() > SMALL_KEYS_MAX || writes.payload_bytes > SMALL_BYTES_MAX {
+            self.large.insert(number);
+        }
+        let empty = WriteSet { targets: HashSet::default(), ..writes };
         self.entries.insert(number, Entry { writes: empty, ended: CancellationToken::new() });
         self.add_targets(number, writes.targets);
         number
@@ -179,6 +206,7 @@ impl EntryTable {
                 self.by_target.remove(target);
             }
         }
+        self.large.remove(&number);
         self.open_entries -= usize::from(writes.is_open);
         if self.open_entries == 0 {
             self.later_writes = HashMap::default();
@@ -200,6 +228,14 @@ impl EntryTable {
             targets.iter().for_each(|target| self.record_write(target, position));
         }
         None
+    }
+
+    /// The end of an entry before `position` whose large writes include one of the targets.
+    fn large_before(&self, targets: &[WriteTarget], position: u64) -> Option<CancellationToken> {
+        let mut entries = self.large.range(..position).filter_map(|number| self.entries.get(number));
+        let entry =
+            entries.find(|entry| targets.iter().any(|target| entry.writes.targets.contains(target)))?;
+        Some(entry.ended.clone())
     }
 
     /// The last entry before `position` that overlaps a target.
@@ -263,7 +299,8 @@ mod tests {
     #[test]
     fn every_undeclared_key_counts_as_overtaken_after_too_many_later_writes() {
         let mut table = EntryTable::default();
-        let script = table.add(WriteSet { targets: HashSet::from_iter([target(0)]), is_open: true });
+        let script =
+            table.add(WriteSet { targets: HashSet::from_iter([target(0)]), is_open: true, payload_bytes: 0 });
         for number in 2..LATER_WRITES_MAX + 2 {
             assert!(table.start_write(&[target(number)], script + 1).is_none());
         }

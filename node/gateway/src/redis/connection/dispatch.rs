@@ -309,13 +309,13 @@ impl CommandDispatcher {
             }
             Action::Keyspace(action) => {
                 self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
-                    Ok(session.run_on_keyspace(action, start_by).await)
+                    Ok(session.run_on_keyspace(action, session.waits.start_by(arrival)).await)
                 })
             }
             Action::Transaction(action) => self.control_transaction(action, bytes, arrival, pipeline),
             Action::Script(action) => {
                 self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
-                    Ok(transaction::run_script_action(session, action, start_by).await)
+                    Ok(transaction::run_script_action(session, action, session.waits.start_by(arrival)).await)
                 })
             }
             Action::Connection(action) => {

@@ -20,8 +20,15 @@ impl Session {
         let Ok(keyspace) = self.store().keyspace(database) else { return };
         let mut add = |key: &Key| _ = writes.targets.insert(WriteTarget::Key(keyspace.id, key.clone()));
         match action {
-            Action::Key { key, command, .. } if !command.is_read() => add(key),
-            Action::Keys { parts, .. } => written_keys(parts).for_each(add),
+            Action::Key { key, command, .. } if !command.is_read() => {
+                add(key);
+                writes.payload_bytes += command.payload_bytes();
+            }
+            Action::Keys { parts, .. } => {
+                written_keys(parts).for_each(add);
+                writes.payload_bytes +=
+                    parts.iter().map(|(_, command)| command.payload_bytes()).sum::<usize>();
+            }
             Action::StreamRead(read) => written_keys(&read.parts).for_each(add),
             Action::Pop(pop) => pop.keys.iter().for_each(add),
             Action::Compound { compound, .. } => compound.keys().into_iter().for_each(add),
@@ -63,7 +70,7 @@ impl Session {
 
     /// Waits, until `start_by`, for the abandoned writes to the keys of the running barrier.
     pub(crate) async fn outwait_abandoned_for_barrier(&self, start_by: Instant) -> Result<(), StoreError> {
-        self.outwait_abandoned(&self.barrier_targets(), start_by).await
+        self.outwait_abandoned(&self.barrier_targets(), start_by).await.map(drop)
     }
 
     fn barrier_targets(&self) -> Vec<WriteTarget> {
@@ -84,34 +91,46 @@ impl Session {
         let ends_at = Instant::now() + wait_max;
         self.store().notice_departures(ends_at).await?;
         let targets = self.barrier_targets();
-        let mut waiting = pin!(self.store().outwait_abandoned(&targets, self.abandonment_number(), ends_at));
+        let own = self.abandonment_number();
+        let mut waiting = pin!(self.store().outwait_abandoned(&targets, own, ends_at, Some(&self.ending)));
         if let Some(result) = waiting.as_mut().now_or_never() {
-            return result;
+            return result.map(drop);
         }
         tokio::select! {
             biased;
             () = client_has_left => return Err(StoreError::WaitedTooLong),
             result = waiting => result?,
-        }
+        };
         if !self.ending.is_cancelled() {
             self.waits.restart();
         }
         Ok(())
     }
 
-    /// Waits, until `start_by`, for the abandoned writes to one key.
-    pub(crate) async fn outwait_abandoned_on(&self, key: &Key, start_by: Instant) -> Result<(), StoreError> {
+    /// Like [`Session::outwait_abandoned`], for one key.
+    pub(crate) async fn outwait_abandoned_on(
+        &self,
+        key: &Key,
+        start_by: Instant,
+    ) -> Result<Instant, StoreError> {
         self.outwait_abandoned(&[WriteTarget::Key(self.keyspace()?.id, key.clone())], start_by).await
     }
 
-    /// Waits, until `start_by`, for the abandoned writes to some targets.
+    /// Waits, until `start_by`, for the abandoned writes to some targets. It waits longer for large ones, and
+    /// then returns a later `start_by`.
     pub(crate) async fn outwait_abandoned(
         &self,
         targets: &[WriteTarget],
         start_by: Instant,
-    ) -> Result<(), StoreError> {
+    ) -> Result<Instant, StoreError> {
         self.store().notice_departures(start_by).await?;
-        self.store().outwait_abandoned(targets, self.abandonment_number(), start_by).await
+        let own = self.abandonment_number();
+        let postponed = self.store().outwait_abandoned(targets, own, start_by, Some(&self.ending)).await?;
+        // A barrier derives its time from these waits.
+        if postponed > start_by {
+            self.waits.restart();
+        }
+        Ok(postponed)
     }
 
     /// Like [`Session::execute`], for commands that are no part of a barrier.
@@ -119,11 +138,11 @@ impl Session {
         &self,
         key: Key,
         commands: Vec<Command>,
-        start_by: Instant,
+        mut start_by: Instant,
     ) -> Result<Vec<Reply>, StoreError> {
         if self.store().may_have_abandoned_writes() && !commands.iter().all(Command::is_read) {
             // Boxed, so that it does not enlarge the future of every request.
-            Box::pin(self.outwait_abandoned_on(&key, start_by)).await?;
+            start_by = Box::pin(self.outwait_abandoned_on(&key, start_by)).await?;
         }
         self.execute(key, commands, start_by).await
     }

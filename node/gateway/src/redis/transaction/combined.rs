@@ -65,7 +65,10 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
             PlanEnding::Rehearsed(_) => return Err(unexpected_reply().into()),
             PlanEnding::Unlisted(patterns) => patterns,
             PlanEnding::Preceded(targets) => {
-                session.outwait_abandoned(&targets, deadline.start_by()).await?;
+                let postponed = session.outwait_abandoned(&targets, deadline.start_by()).await?;
+                if postponed > deadline.start_by() {
+                    deadline.extend();
+                }
                 continue;
             }
         };

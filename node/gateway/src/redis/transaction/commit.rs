@@ -80,13 +80,13 @@ pub(crate) async fn run_script_on_key(
     session: &Session,
     key: &Key,
     call: ScriptCall,
-    start_by: Instant,
+    mut start_by: Instant,
 ) -> Frame {
-    if session.store().may_have_abandoned_writes()
-        && !call.is_read_only()
-        && let Err(error) = session.outwait_abandoned_on(key, start_by).await
-    {
-        return error.frame();
+    if session.store().may_have_abandoned_writes() && !call.is_read_only() {
+        start_by = match session.outwait_abandoned_on(key, start_by).await {
+            Ok(postponed) => postponed,
+            Err(error) => return error.frame(),
+        };
     }
     run_script(session, call, start_by).await
 }

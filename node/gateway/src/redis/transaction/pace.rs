@@ -22,8 +22,8 @@ const BYTES_PER_WEIGHT: usize = 32 << 10;
 /// so progress extends it only in a block that must not stop halfway.
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
 
-/// Without its client, a pledged block destroys data only until its deadline has passed by this much. A later
-/// write could undo what the client has since written through another node.
+/// Without its client, a pledged block runs its removals only until its deadline has passed by this much. A
+/// later one could undo what the client has since written through another node.
 pub(super) const DEPARTURE_GRACE: Duration = Duration::from_secs(5);
 
 /// The weight of a plan with these items, from 1 to [`WEIGHT_MAX`].

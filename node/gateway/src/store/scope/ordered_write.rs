@@ -28,7 +28,7 @@ impl Scope {
         let start_by = self.start_by();
         // Boxed, so that they do not enlarge the future of every write.
         Box::pin(self.store.notice_departures(start_by)).await?;
-        Box::pin(self.store.outwait_abandoned(&targets, None, start_by)).await
+        Box::pin(self.store.outwait_abandoned(&targets, None, start_by, None)).await.map(drop)
     }
 
     /// Runs a write after the abandoned ones. If it is dropped, later writes wait for it in turn.
@@ -57,6 +57,6 @@ impl Drop for RunningWrite<'_> {
         let Some(seq) = self.attempt.get() else { return };
         let Scope { store, keyspace, .. } = self.scope;
         let targets = HashSet::from_iter([WriteTarget::Key(keyspace.id, self.key.clone())]);
-        store.0.exchange.abandon_call(seq, || store.abandon(WriteSet { targets, is_open: false }));
+        store.0.exchange.abandon_call(seq, || store.abandon(WriteSet { targets, ..WriteSet::default() }));
     }
 }

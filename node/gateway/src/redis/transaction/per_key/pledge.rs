@@ -36,8 +36,8 @@ const TRANSACTION_PAUSE: Duration = Duration::from_secs(1);
 const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
-/// How long a push outwaits an outage without its client. Later writes of the block's keys wait behind it.
-const PUSH_GRACE: Duration = Duration::from_secs(60);
+/// How long an addition outwaits an outage without its client. Later writes of the block's keys wait behind it.
+const ADDITION_GRACE: Duration = Duration::from_secs(60);
 
 /// What a plan does for its block. That decides which failures it outwaits, and for how long.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,18 +80,29 @@ impl PlanRole {
     /// The time at which a plan gives up whose client has just left.
     fn gives_up_at(self, session: &Session, start_by: Instant) -> Instant {
         match self {
-            // The deadline of a block with many keys may be far off.
-            PlanRole::Overwrite | PlanRole::Removal | PlanRole::Replacement => {
+            // No addition needs it. The deadline of a block with many keys may be far off.
+            PlanRole::Removal => {
                 start_by.min(Instant::now() + session.store().config().wait_max) + DEPARTURE_GRACE
             }
-            PlanRole::Push | PlanRole::FinalTransaction => Instant::now() + PUSH_GRACE,
+            // A late write risks only a repeated job, whereas a missing one loses the jobs that were moved.
+            PlanRole::Overwrite | PlanRole::Replacement | PlanRole::Push | PlanRole::FinalTransaction => {
+                Instant::now() + ADDITION_GRACE
+            }
         }
     }
 }
 
 /// Commits a plan, and outwaits the failures that may pass.
-pub(super) async fn fulfil(plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result<Verdict, Failure> {
+pub(super) async fn fulfil(
+    mut plan: Plan<'_>,
+    key: Option<&Key>,
+    role: PlanRole,
+) -> Result<Verdict, Failure> {
     let Plan { session, start_by, .. } = plan;
+    // Without its client, the block's deadline stays in the past after an outage. That ends only the removals.
+    if role.is_only_addition() {
+        plan.start_by = start_by.max(Instant::now() + session.store().config().wait_max);
+    }
     // Each commit leaves a confirmation. A full queue of them would discard those of other clients' pops.
     if session.store().are_confirmations_backlogged() {
         sleep(RETRY_PAUSE).await;

@@ -156,7 +156,7 @@ impl Replicas {
         self.propose(key, Request { rid, commands, extension: None, ..*cause });
     }
 
-    /// `None` if the key keeps too many replies to run the request.
+    /// `None` if the key keeps too many replies to run the request, or if the request must wait for a lock.
     fn propose(&mut self, key: &Key, request: Request) -> Option<Vec<Reply>> {
         let proposer = ProposingReplica {
             owner: 1,
@@ -186,6 +186,8 @@ impl Replicas {
         match verdicts.remove(0) {
             Verdict::Replied(replies) => Some(replies),
             Verdict::Withheld => None,
+            // A block's pushes may overtake the release of its failed transaction, and are then sent again.
+            Verdict::Blocked if requests[0].keeping().is_some() => None,
             // In particular, no transaction may leave a key locked.
             verdict => panic!("{key:?}: {verdict:?}"),
         }

@@ -2,7 +2,7 @@
 
 use super::super::threads::{Fault, run, run_with_faults};
 use super::super::{Client, Request, eval, request};
-use super::{is_pledged, large_pushes};
+use super::{is_pledged, large_block, large_pushes};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -73,6 +73,69 @@ fn outage_without_the_client_ends_the_deletes_but_not_the_pushes() {
 }
 
 #[test]
+fn overwrites_and_their_pushes_outwait_an_outage_without_the_client() {
+    // A lost reply is noticed only when its attempt ends.
+    for (fault, seconds_max) in FAULTS.into_iter().zip([3, 30]) {
+        run_with_faults(outage("500", 20, fault), async |[mut client, mut other, ..], _| {
+            let block = prepare_move(&mut client, "SET # moved").await;
+            assert!(timeout(Duration::from_secs(5), client.exec(block)).await.is_err());
+            drop(client);
+            sleep(Duration::from_secs(15)).await;
+            let recovered = Instant::now();
+            while other.run("LLEN list").await != Frame::Integer(KEYS_MAX as i64) {
+                sleep(Duration::from_millis(100)).await;
+            }
+            assert!(recovered.elapsed() < Duration::from_secs(seconds_max), "{:?}", recovered.elapsed());
+        });
+    }
+}
+
+#[test]
+fn later_writes_outwait_a_large_block_whose_client_has_left() {
+    let cases = [
+        ("SET 0 worker", "GET 0", Frame::bulk("worker")),
+        ("LMOVE list taken LEFT LEFT", "LLEN taken", Frame::Integer(1)),
+        ("BLMOVE list taken LEFT LEFT 0", "LLEN taken", Frame::Integer(1)),
+    ];
+    for (write, read, expected) in cases {
+        run_with_faults(outage("500", 40, FAULTS[0]), async |[mut client, mut worker, ..], _| {
+            let block = prepare_move(&mut client, "SET # moved").await;
+            assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+            drop(client);
+            sleep(Duration::from_secs(1)).await;
+            let reply = worker.run(write).await;
+            assert!(!reply.is_error(), "{write}: {reply:?}");
+            assert_eq!(worker.run(read).await, expected, "{write}");
+        });
+    }
+}
+
+#[test]
+fn later_write_outwaits_a_block_that_is_large_only_in_bytes() {
+    run_with_faults(outage("a", 20, FAULTS[0]), async |[mut client, mut worker, ..], _| {
+        client.run("SET a old").await;
+        assert!(timeout(Duration::from_secs(2), client.exec(large_block(request("PING")))).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(worker.run("RPUSH list later").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn write_whose_own_client_has_left_stops_waiting_for_a_large_block() {
+    run_with_faults(outage("500", 40, FAULTS[0]), async |[mut client, mut worker, mut other, _], _| {
+        let block = prepare_move(&mut client, "SET # moved").await;
+        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(1)).await;
+        assert!(timeout(Duration::from_secs(5), worker.run("SET 0 worker")).await.is_err());
+        drop(worker);
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(other.run("GET 0").await, Frame::bulk("moved"));
+    });
+}
+
+#[test]
 fn delete_without_its_client_gives_up_soon_although_its_block_is_long() {
     let fault = outage("0", 15, FAULTS[0]);
     run_with_faults(fault, async |[mut client, mut other, ..], _| {
@@ -106,7 +169,7 @@ fn failed_replacement_stops_no_push() {
     let fault = move |execute: &ExecuteRequest| {
         let is_down = is_pledged(execute)
             && ["list", "stream"].iter().any(|key| execute.key.as_bytes() == key)
-            && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(30);
+            && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(80);
         is_down.then(FAULTS[0])
     };
     run_with_faults(fault, async |[mut client, mut other, ..], _| {

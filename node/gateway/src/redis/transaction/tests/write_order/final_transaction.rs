@@ -130,11 +130,13 @@ fn commit_in_doubt_pushes_once() {
     for (is_job_stored, outage_seconds, patience_seconds) in
         [(false, 20, 100), (true, 20, 100), (true, 90, 5)]
     {
-        let mut began = None;
+        let mut began: Option<Instant> = None;
         let fault = move |execute: &ExecuteRequest| {
             let is_commit = matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }));
-            let is_lost = is_commit
-                && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(outage_seconds);
+            if is_commit {
+                began.get_or_insert_with(Instant::now);
+            }
+            let is_lost = began.is_some_and(|began| began.elapsed() < Duration::from_secs(outage_seconds));
             is_lost.then_some(Fault::LostReply)
         };
         run_with_faults(fault, async |[mut client, mut other, ..], _| {
@@ -158,7 +160,9 @@ fn connection_that_is_closing_ends_the_repetitions_but_not_the_pushes() {
             sleep(Duration::from_secs(5)).await;
             service.clients.stop();
         };
+        let began = Instant::now();
         let (reply, ()) = tokio::join!(client.exec(block), stop);
+        assert!(began.elapsed() < Duration::from_secs(15));
         let Frame::Array(replies) = reply else { panic!("it has no single replies") };
         assert!(replies[0] == Frame::Integer(1) && replies[7].is_error(), "{replies:?}");
     });
@@ -198,17 +202,35 @@ fn failure_of_the_final_transaction_is_the_error_of_its_commands() {
 }
 
 #[test]
-fn final_transaction_that_never_gets_its_locks_runs_per_key() {
-    let fault = |execute: &ExecuteRequest| {
-        execute.request.transaction().is_some().then_some(Fault::Refusal(Failure::Overloaded))
-    };
-    for is_job_stored in [false, true] {
+fn final_transaction_that_is_refused_or_never_gets_its_locks_runs_per_key() {
+    let faults: [fn() -> Fault; 2] =
+        [|| Fault::Refusal(Failure::Overloaded), || Fault::Limit(Rejection::CollectionTooLarge)];
+    for (fault, is_job_stored) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
+        let fault = move |execute: &ExecuteRequest| execute.request.transaction().is_some().then(fault);
         run_with_faults(fault, async |[mut client, ..], _| {
             let block = scheduler_block(&mut client, is_job_stored).await;
             client.exec(block).await;
             assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer), "{is_job_stored}");
         });
     }
+}
+
+#[test]
+fn queue_that_fills_during_contention_withholds_the_removals() {
+    let mut is_full = false;
+    let fault = move |execute: &ExecuteRequest| {
+        if execute.request.transaction().is_some() {
+            is_full = true;
+            return Some(Fault::Refusal(Failure::Overloaded));
+        }
+        let is_push = execute.key.as_bytes() == "list" && execute.request.adds_data();
+        (is_full && is_push).then_some(Fault::Limit(Rejection::CollectionTooLarge))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = scheduler_block(&mut client, true).await;
+        client.exec(block).await;
+        assert_eq!(copies(&mut client).await, [1, 0].map(Frame::Integer));
+    });
 }
 
 #[test]
