@@ -22,7 +22,7 @@ use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// The most keys of later writes that are remembered. Beyond it, every key counts as written.
@@ -30,8 +30,10 @@ const LATER_WRITES_MAX: usize = 65_536;
 /// Writes to more keys, or with more data, are large.
 const SMALL_KEYS_MAX: usize = 1024;
 const SMALL_BYTES_MAX: usize = 4 << 20;
-/// The longest wait for the large writes of one client.
+/// The longest wait for large writes.
 const LARGE_WAIT_MAX: Duration = Duration::from_secs(300);
+/// How often that wait checks that its client is still connected.
+const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The data that a command may change.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -127,27 +129,30 @@ impl Store {
     /// Waits, until `start_by`, for the abandoned writes that precede a write. `own` is the
     /// [number](Abandonment::number) of its own client, if that has left. The caller must hold no lock.
     ///
-    /// Until `patience` is cancelled, the time for large writes does not count. Returns the new `start_by`.
+    /// While `is_patient` holds, the time for large writes does not count. Returns the new `start_by`.
     pub(crate) async fn outwait_abandoned(
         &self,
         targets: &[WriteTarget],
         own: Option<u64>,
         mut start_by: Instant,
-        patience: Option<&CancellationToken>,
+        is_patient: impl Fn() -> bool,
     ) -> Result<Instant, StoreError> {
         if !self.has_abandoned_writes() {
             return Ok(start_by);
         }
         let table = &self.node_wide().abandoned.table;
-        // A fixed position bounds the loops: each round outwaits one of the entries before it.
+        // A fixed position bounds the entries to outwait.
         let position = own.unwrap_or_else(|| lock(table).next_number);
         let next_large = || lock(table).large_before(targets, position);
-        while let Some(patience) = patience
+        let patient_until = Instant::now() + LARGE_WAIT_MAX;
+        while is_patient()
             && let Some(ended) = next_large()
         {
-            let wait = patience.run_until_cancelled(ended.cancelled());
-            let Some(()) = self.wait_to_start(Instant::now() + LARGE_WAIT_MAX, wait).await? else { break };
-            start_by = start_by.max(Instant::now() + self.config().wait_max);
+            let wait = timeout(CLIENT_CHECK_INTERVAL, ended.cancelled());
+            let _has_ended = self.wait_to_start(patient_until, wait).await?;
+            if is_patient() {
+                start_by = start_by.max(Instant::now() + self.config().wait_max);
+            }
         }
         loop {
             let Some(ended) = lock(table).start_write(targets, position) else { return Ok(start_by) };

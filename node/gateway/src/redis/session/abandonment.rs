@@ -32,8 +32,9 @@ impl Session {
             Action::StreamRead(read) => written_keys(&read.parts).for_each(add),
             Action::Pop(pop) => pop.keys.iter().for_each(add),
             Action::Compound { compound, .. } => compound.keys().into_iter().for_each(add),
-            Action::Script(ScriptAction::Eval { keys, is_read_only: false, .. }) => {
+            Action::Script(ScriptAction::Eval { keys, arguments, is_read_only: false, .. }) => {
                 keys.iter().filter_map(|name| Key::new(name.clone()).ok()).for_each(|key| add(&key));
+                writes.payload_bytes += arguments.iter().map(|argument| argument.len()).sum::<usize>();
                 writes.is_open |= keyspace.is_linearizable;
             }
             Action::Keyspace(KeyspaceAction::Flush) if self.store().config().flush => {
@@ -92,7 +93,7 @@ impl Session {
         self.store().notice_departures(ends_at).await?;
         let targets = self.barrier_targets();
         let own = self.abandonment_number();
-        let mut waiting = pin!(self.store().outwait_abandoned(&targets, own, ends_at, Some(&self.ending)));
+        let mut waiting = pin!(self.store().outwait_abandoned(&targets, own, ends_at, || self.is_patient()));
         if let Some(result) = waiting.as_mut().now_or_never() {
             return result.map(drop);
         }
@@ -125,7 +126,7 @@ impl Session {
     ) -> Result<Instant, StoreError> {
         self.store().notice_departures(start_by).await?;
         let own = self.abandonment_number();
-        let postponed = self.store().outwait_abandoned(targets, own, start_by, Some(&self.ending)).await?;
+        let postponed = self.store().outwait_abandoned(targets, own, start_by, || self.is_patient()).await?;
         // A barrier derives its time from these waits.
         if postponed > start_by {
             self.waits.restart();
@@ -165,6 +166,12 @@ impl Session {
             self.barrier_writes.borrow_mut().targets.extend(targets.iter().cloned());
         }
         claim
+    }
+
+    /// Whether the client is known to be connected. Otherwise a long wait would delay its own later commands,
+    /// and the writes that must follow those.
+    fn is_patient(&self) -> bool {
+        !self.parted.is_cancelled() && !self.ending.is_cancelled() && !self.is_end_hidden.get()
     }
 
     fn abandonment_number(&self) -> Option<u64> {

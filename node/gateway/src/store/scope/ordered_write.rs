@@ -28,7 +28,7 @@ impl Scope {
         let start_by = self.start_by();
         // Boxed, so that they do not enlarge the future of every write.
         Box::pin(self.store.notice_departures(start_by)).await?;
-        Box::pin(self.store.outwait_abandoned(&targets, None, start_by, None)).await.map(drop)
+        Box::pin(self.store.outwait_abandoned(&targets, None, start_by, || false)).await.map(drop)
     }
 
     /// Runs a write after the abandoned ones. If it is dropped, later writes wait for it in turn.

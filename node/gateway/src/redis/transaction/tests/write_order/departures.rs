@@ -8,6 +8,7 @@ use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, timeout};
 
 const FAULTS: [fn() -> Fault; 2] =
@@ -122,17 +123,22 @@ fn later_write_outwaits_a_block_that_is_large_only_in_bytes() {
 }
 
 #[test]
-fn write_whose_own_client_has_left_stops_waiting_for_a_large_block() {
-    run_with_faults(outage("500", 40, FAULTS[0]), async |[mut client, mut worker, mut other, _], _| {
-        let block = prepare_move(&mut client, "SET # moved").await;
-        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
-        drop(client);
-        sleep(Duration::from_secs(1)).await;
-        assert!(timeout(Duration::from_secs(5), worker.run("SET 0 worker")).await.is_err());
-        drop(worker);
-        sleep(Duration::from_secs(60)).await;
-        assert_eq!(other.run("GET 0").await, Frame::bulk("moved"));
-    });
+fn write_whose_own_client_may_have_left_stops_waiting_for_a_large_block() {
+    // The node reads the end of the input, only sees it, or cannot see it.
+    for further_commands in [0, 2, 20_000] {
+        run_with_faults(outage("500", 40, FAULTS[0]), async |[mut client, mut worker, mut other, _], _| {
+            let block = prepare_move(&mut client, "SET # moved").await;
+            assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+            drop(client);
+            sleep(Duration::from_secs(1)).await;
+            let input = format!("SET 0 worker\r\n{}", "PING\r\n".repeat(further_commands));
+            worker.stream.write_all(input.as_bytes()).await.unwrap();
+            sleep(Duration::from_secs(5)).await;
+            drop(worker);
+            sleep(Duration::from_secs(60)).await;
+            assert_eq!(other.run("GET 0").await, Frame::bulk("moved"), "{further_commands}");
+        });
+    }
 }
 
 #[test]

@@ -204,7 +204,7 @@ fn failure_of_the_final_transaction_is_the_error_of_its_commands() {
 #[test]
 fn final_transaction_that_is_refused_or_never_gets_its_locks_runs_per_key() {
     let faults: [fn() -> Fault; 2] =
-        [|| Fault::Refusal(Failure::Overloaded), || Fault::Limit(Rejection::CollectionTooLarge)];
+        [|| Fault::Refusal(Failure::Overloaded), || Fault::Refusal(Failure::ValueTooLarge { limit: 1 })];
     for (fault, is_job_stored) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
         let fault = move |execute: &ExecuteRequest| execute.request.transaction().is_some().then(fault);
         run_with_faults(fault, async |[mut client, ..], _| {
