@@ -177,6 +177,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     fn pass(&mut self, cx: &mut Context<'_>, turn_bytes: &mut usize) -> Result<bool, Turn> {
         let has_waited = self.has_stalled_commands();
         let mut has_advanced = self.read(cx);
+        self.session.is_end_hidden.set(self.socket.is_peek_full());
         if has_waited || self.input_watch.is_stale() {
             self.closing.get_or_insert(CloseReason::Stall);
             self.pipeline.halt();
@@ -219,7 +220,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
 
     /// Reads if input is needed, or if the running command must learn that its client has left.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
-        self.session.is_end_hidden.set(self.socket.is_peek_full());
         if self.closing.is_none() {
             // An empty input is refilled even behind a barrier, whose error depends on whether commands
             // follow.

@@ -134,7 +134,7 @@ impl Store {
         &self,
         targets: &[WriteTarget],
         own: Option<u64>,
-        mut start_by: Instant,
+        start_by: Instant,
         is_patient: impl Fn() -> bool,
     ) -> Result<Instant, StoreError> {
         if !self.has_abandoned_writes() {
@@ -145,16 +145,17 @@ impl Store {
         let position = own.unwrap_or_else(|| lock(table).next_number);
         let next_large = || lock(table).large_before(targets, position);
         let patient_until = Instant::now() + LARGE_WAIT_MAX;
+        let mut postponed = start_by;
         while is_patient()
             && let Some(ended) = next_large()
         {
             let wait = timeout(CLIENT_CHECK_INTERVAL, ended.cancelled());
             let _has_ended = self.wait_to_start(patient_until, wait).await?;
-            if is_patient() {
-                start_by = start_by.max(Instant::now() + self.config().wait_max);
-            }
+            postponed = start_by.max(Instant::now() + self.config().wait_max);
         }
         loop {
+            // A late pop must not take a job for a client that has left meanwhile.
+            let start_by = if is_patient() { postponed } else { start_by };
             let Some(ended) = lock(table).start_write(targets, position) else { return Ok(start_by) };
             self.wait_to_start(start_by, ended.cancelled()).await?;
         }

@@ -142,6 +142,21 @@ fn write_whose_own_client_may_have_left_stops_waiting_for_a_large_block() {
 }
 
 #[test]
+fn pop_that_waits_for_a_large_block_takes_nothing_once_its_client_has_left() {
+    run_with_faults(outage("500", 20, FAULTS[0]), async |[mut client, mut worker, mut other, _], _| {
+        let block = prepare_move(&mut client, "SET # moved").await;
+        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(1)).await;
+        // It leaves just before the outage ends.
+        assert!(timeout(Duration::from_millis(16_900), worker.run("RPOP list")).await.is_err());
+        drop(worker);
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(other.run("LLEN list").await, Frame::Integer(KEYS_MAX as i64));
+    });
+}
+
+#[test]
 fn delete_without_its_client_gives_up_soon_although_its_block_is_long() {
     let fault = outage("0", 15, FAULTS[0]);
     run_with_faults(fault, async |[mut client, mut other, ..], _| {
