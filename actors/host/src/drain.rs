@@ -1,4 +1,4 @@
-//! A drain: runs machine steps up to the budget, then hands over their effects in one batch per kind.
+//! A drain: runs machine steps up to the budget, then hands over their effects in batches.
 //! Only block reads that need no waiting are carried out earlier, right after their step.
 //!
 //! Invariant: whenever a step may panic, `done` marks the end of the completed steps' effects.
@@ -10,7 +10,7 @@ use crate::meter;
 use crate::shared::HostState;
 use crate::stopwatch::StepStopwatch;
 use crate::supervision::PanicPhase;
-use anser_machine::{DiskRequest, Effect, Event, Fact, Now};
+use anser_machine::{DiskRequest, EffectsByKind, Event, Fact, Now};
 use anser_proto::{Envelope, Refusal, Tick};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -36,6 +36,7 @@ impl ActorHost {
         if let (Some(machine), EventBatch::Envelopes(_, Some(opened))) = (&mut self.machine, &self.batch) {
             machine.note_mailbox_wait(u64::try_from((begun - *opened).as_micros()).unwrap_or(u64::MAX));
         }
+        self.out.expect_steps(self.batch.len().min(self.budget as usize));
         let mut is_first = true;
         let mut stopwatch = StepStopwatch::new(begun);
         while self.budget > 0 {
@@ -92,29 +93,28 @@ impl ActorHost {
         self.freed.request_bytes += self.shared.admission.charge(request);
     }
 
+    #[inline]
     fn step(&mut self, now: Now, event: Event) {
         self.budget = self.budget.saturating_sub(1);
-        let first_effect = self.out.len();
+        let first_request = self.out.disk_requests().len();
         self.handle_event(now, event);
-        self.fetch_inline(now, first_effect);
+        self.fetch_inline(now, first_request);
     }
 
-    /// Completes the block reads among the effects from position `from` on, as far as they need no waiting.
-    fn fetch_inline(&mut self, now: Now, mut from: usize) {
+    /// Completes the block reads among the disk requests from `index` on, as far as they need no waiting.
+    fn fetch_inline(&mut self, now: Now, mut index: usize) {
         let mut attempts = 0;
         while attempts < INLINE_FETCHES_MAX
-            && let Some((position, request)) = self.out.disk_request_from(from)
+            && let Some(request) = self.out.disk_requests().get(index)
         {
-            from = position + 1;
-            if !matches!(request, DiskRequest::Fetch { .. }) {
-                continue;
-            }
-            attempts += 1;
-            if let Some(fetched) = self.shared.node.fetch_inline(request) {
-                self.out.remove(position);
+            let is_fetch = matches!(request, DiskRequest::Fetch { .. });
+            attempts += usize::from(is_fetch);
+            if is_fetch && let Some(fetched) = self.shared.node.fetch_inline(request) {
+                self.out.remove_disk_request(index);
                 self.done = self.out.len();
-                from = position;
                 self.handle_event(now, Event::Own(fetched));
+            } else {
+                index += 1;
             }
         }
     }
@@ -155,24 +155,17 @@ impl ActorHost {
     pub(crate) fn carry_out(&mut self) {
         self.done = 0;
         let HostState { node, config, .. } = &*self.shared;
-        let mut sends: Vec<Envelope> = Vec::with_capacity(self.out.len());
-        let mut disk: Vec<DiskRequest> = Vec::new();
-        for effect in self.out.drain() {
-            match effect {
-                Effect::Send(envelope) => {
-                    self.inflight.sent(&envelope, &mut self.freed);
-                    sends.push(envelope);
-                }
-                Effect::Disk(request) => disk.push(request),
-                Effect::Publish(fact) => node.publish(fact),
-                Effect::Count(count) => node.count(count),
-            }
+        for message in self.out.messages() {
+            self.inflight.sent(message, &mut self.freed);
         }
-        if !disk.is_empty() {
-            node.disk(config.role, config.slot, self.generation, disk);
+        let EffectsByKind { facts, counts, disk_requests, batches } = self.out.take_by_kind();
+        facts.for_each(|fact| node.publish(fact));
+        counts.for_each(|count| node.count(count));
+        if !disk_requests.is_empty() {
+            node.disk(config.role, config.slot, self.generation, disk_requests);
         }
-        if !sends.is_empty() {
-            node.send(sends);
+        if !batches.is_empty() {
+            node.send_batches(batches);
         }
     }
 

@@ -5,9 +5,14 @@ use anser_proto::{Envelope, Role};
 
 /// Receives the effects of machines. Its methods run on arbiter threads, and must never block.
 pub trait EffectSink: Send + Sync + 'static {
-    /// Routes the messages of one drain. [`crate::ActorHandle::deliver`] also calls it, on the caller's
-    /// thread, with the refusals of requests that were not admitted.
+    /// Routes messages for any receivers. [`crate::ActorHandle::deliver`] calls it, on the caller's thread,
+    /// with the refusals of requests that were not admitted.
     fn send(&self, batch: Vec<Envelope>);
+
+    /// Routes the messages of one drain. Each batch is for one node and role.
+    fn send_batches(&self, batches: Vec<Vec<Envelope>>) {
+        batches.into_iter().for_each(|batch| self.send(batch));
+    }
 
     /// Submits the disk requests of one drain, in order. Completions return through
     /// [`crate::ActorHandle::feed`] with the same `generation`.

@@ -46,7 +46,7 @@ pub use memtable::{
     Depths, FrozenMemtable, MemtableEntry, MemtableIter, MemtableKey, MemtableMap, Separation, Superseded,
     TableIndexes, UncompressedKeyspaces,
 };
-pub use outbox::{Effect, Outbox};
+pub use outbox::{Effect, EffectsByKind, Outbox};
 pub use random::Random;
 pub use table::{
     GroupTrees, PartitionGroup, PinnedTables, StoredTable, TableId, TableSummary, ValueReference,

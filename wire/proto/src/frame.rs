@@ -13,7 +13,7 @@ use crate::envelope::{Body, Envelope, Tick};
 use crate::op_id::OpId;
 use anser_model::state::SIBLING_BYTES_MAX;
 use anser_model::{NodeId, RingVersion};
-use bytes::{BufMut, BytesMut};
+use bytes::BytesMut;
 use serde::{Deserialize, Serialize};
 
 /// The frame version that this build writes and reads.
@@ -113,8 +113,8 @@ pub fn encode_within(
 
 fn append(envelope: &Envelope, now: Tick, bytes_max: usize, out: &mut BytesMut) -> Result<(), FrameError> {
     let start = out.len();
-    out.put_u32_le(0);
-    out.put_u8(FRAME_VERSION);
+    // The length is filled in below.
+    out.extend_from_slice(&[0, 0, 0, 0, FRAME_VERSION]);
     let wire = WireEnvelope::of(envelope, now);
     let written = postcard::serialize_with_flavor(&wire, Appender(out));
     let length = out.len() - start - LENGTH_BYTES;

@@ -160,6 +160,28 @@ impl Switchboard {
         self.peers.network()?.fenced()
     }
 
+    /// Whether a message is for another node or for a client's connection.
+    fn goes_out(&self, Envelope { to, .. }: &Envelope) -> bool {
+        to.node != self.me
+            || (to.role == Role::Session && (self.gateway.is_none() || thread_of_session(to.slot).is_none()))
+    }
+
+    /// Passes messages to the gateway, the local actors and the network. `has_remote` tells whether other
+    /// batches of the same drain go to the network.
+    fn route(&self, mut batch: Vec<Envelope>, has_remote: bool) {
+        self.deliver_to_gateway(&mut batch);
+        // Envelopes are large, so avoid moving them in the common case that all go the same way.
+        let elsewhere = match batch.iter().filter(|envelope| self.goes_out(envelope)).count() {
+            0 => Vec::new(),
+            all if all == batch.len() => std::mem::take(&mut batch),
+            _ => batch.extract_if(.., |envelope| self.goes_out(envelope)).collect(),
+        };
+        self.deliver_here(batch, has_remote || !elsewhere.is_empty());
+        if !elsewhere.is_empty() {
+            self.peers.send(elsewhere);
+        }
+    }
+
     /// Delivers local messages, in one batch per actor, and refuses those without a recipient.
     ///
     /// If `has_remote`, remote messages are being sent too. A replica then defers its batch until they have
@@ -260,23 +282,17 @@ fn starts_a_write(body: &Body) -> bool {
 }
 
 impl EffectSink for Switchboard {
-    fn send(&self, mut batch: Vec<Envelope>) {
-        self.deliver_to_gateway(&mut batch);
-        let goes_out = |envelope: &Envelope| envelope.to.node != self.me || envelope.to.role == Role::Session;
-        // Envelopes are large, so avoid moving them in the common case that all go the same way.
-        let elsewhere = match batch.iter().filter(|envelope| goes_out(envelope)).count() {
-            0 => Vec::new(),
-            all if all == batch.len() => std::mem::take(&mut batch),
-            some => {
-                let mut elsewhere = Vec::with_capacity(some);
-                elsewhere.extend(batch.extract_if(.., |envelope| goes_out(envelope)));
-                elsewhere
-            }
-        };
-        self.deliver_here(batch, !elsewhere.is_empty());
-        if !elsewhere.is_empty() {
-            self.peers.send(elsewhere);
+    fn send(&self, batch: Vec<Envelope>) {
+        self.route(batch, false);
+    }
+
+    fn send_batches(&self, mut batches: Vec<Vec<Envelope>>) {
+        let goes_out = |batch: &Vec<Envelope>| batch.first().is_some_and(|first| self.goes_out(first));
+        let has_remote = batches.iter().any(goes_out);
+        for local in batches.extract_if(.., |batch| !goes_out(batch)) {
+            self.route(local, has_remote);
         }
+        batches.into_iter().for_each(|batch| self.route(batch, true));
     }
 
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>) {

@@ -25,6 +25,13 @@ const LANE_PAGE_BYTES_MAX: usize = 8 * 1024;
 /// How long a backlog waits for a connection. Longer than requests do, since nobody waits for it.
 const BACKLOG_UNCONNECTED_MS: u64 = 10_000;
 
+/// The way that a message takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MessageRoute {
+    Session,
+    Peer { node: NodeId, class: TrafficClass, is_bulk: bool },
+}
+
 fn is_bulk(body: &Body) -> bool {
     body.payload_bytes() > if body.is_page() { LANE_PAGE_BYTES_MAX } else { LANE_FRAME_BYTES_MAX }
 }
@@ -36,37 +43,32 @@ pub(crate) fn refusal(envelope: &Envelope, why: Refusal) -> Option<Envelope> {
 
 impl NetworkState {
     /// Routes a batch. Never blocks.
-    pub fn send(self: &Arc<NetworkState>, batch: Vec<Envelope>) {
+    pub fn send(self: &Arc<NetworkState>, mut batch: Vec<Envelope>) {
         let now = self.now();
-        let mut touched: Vec<(Arc<Peer>, Arc<Link>)> = Vec::new();
-        let mut last: Option<Arc<Peer>> = None;
-        for mut envelope in batch {
-            if let Some(at) = self.better_relay(&envelope) {
-                self.change_relay(&mut envelope, at);
+        for envelope in &mut batch {
+            if let Some(at) = self.better_relay(envelope) {
+                self.change_relay(envelope, at);
             }
-            let to = envelope.to;
-            if to.node == self.me && to.role == Role::Session {
-                self.sessions.send_reply(envelope, now, &self.stats);
-                continue;
-            }
-            let peer = match last.take() {
-                Some(peer) if peer.node == to.node => Some(peer),
-                Some(_) | None => self.peer(to.node),
-            };
-            let Some(peer) = peer else {
-                self.unsent(vec![envelope], Refusal::NotSent);
-                continue;
-            };
-            if let Some(link) = self.send_to(&peer, envelope, now)
-                && !touched.iter().any(|(_, known)| Arc::ptr_eq(known, link))
-            {
-                touched.push((Arc::clone(&peer), Arc::clone(link)));
-            }
-            last = Some(peer);
         }
-        for (peer, link) in &touched {
-            self.wake_or_dial(peer, link);
+        // Usually the whole batch takes one route, and is passed on without moving a message.
+        while let Some(route) = batch.first().map(|first| self.route_of(first)) {
+            let others = batch.extract_if(1.., |envelope| self.route_of(envelope) != route).collect();
+            match route {
+                MessageRoute::Session => {
+                    batch.into_iter().for_each(|reply| self.sessions.send_reply(reply, now, &self.stats))
+                }
+                MessageRoute::Peer { node, class, is_bulk } => self.send_to(node, class, is_bulk, batch, now),
+            }
+            batch = others;
         }
+    }
+
+    fn route_of(&self, Envelope { to, body, .. }: &Envelope) -> MessageRoute {
+        if to.role == Role::Session && to.node == self.me {
+            return MessageRoute::Session;
+        }
+        let class = body.class();
+        MessageRoute::Peer { node: to.node, class, is_bulk: class == TrafficClass::Data && is_bulk(body) }
     }
 
     /// If the relay of an asynchronous write is unreachable, the index of one of its peers that may not be.
@@ -90,26 +92,33 @@ impl NetworkState {
         }
     }
 
-    /// Queues one message or sends it as a datagram. Returns the link whose writer must be woken.
-    fn send_to<'a>(&self, peer: &'a Peer, envelope: Envelope, now: Tick) -> Option<&'a Arc<Link>> {
-        let link = match envelope.body.class() {
+    /// Queues messages that take the same route to a peer, or sends them as datagrams.
+    fn send_to(
+        self: &Arc<NetworkState>,
+        node: NodeId,
+        class: TrafficClass,
+        is_bulk: bool,
+        mut batch: Vec<Envelope>,
+        now: Tick,
+    ) {
+        let Some(peer) = self.peer(node) else { return self.unsent(batch, Refusal::NotSent) };
+        let link = match class {
             TrafficClass::Datagram => {
-                if self.send_datagram(peer, &envelope, now) {
-                    return None;
-                }
+                batch.retain(|envelope| !self.send_datagram(&peer, envelope, now));
                 &peer.control
             }
             TrafficClass::Control => &peer.control,
-            TrafficClass::Data if is_bulk(&envelope.body) => &peer.bulk,
+            TrafficClass::Data if is_bulk => &peer.bulk,
             TrafficClass::Data => &peer.data,
             TrafficClass::Backlog => &peer.backlog,
         };
-        match link.queue.push(envelope, now) {
-            Ok(()) => Some(link),
-            Err(envelope) => {
-                self.unsent(vec![*envelope], Refusal::Busy);
-                None
-            }
+        let messages = batch.len();
+        let refused = link.queue.push_all(batch, now);
+        if refused.len() < messages {
+            self.wake_or_dial(&peer, link);
+        }
+        if !refused.is_empty() {
+            self.unsent(refused, Refusal::Busy);
         }
     }
 

@@ -64,15 +64,17 @@ pub(crate) struct SendQueue {
 
 #[derive(Debug, Default)]
 struct Inner {
-    queued: VecDeque<Queued>,
+    /// Apart from their charges, so that a batch is added by a single copy.
+    envelopes: VecDeque<Envelope>,
+    /// One for each envelope.
+    charges: VecDeque<Charge>,
     bytes: usize,
     /// Cancelled pages that the writer had already taken.
     cancelled: Vec<PageReplyId>,
 }
 
-#[derive(Debug)]
-struct Queued {
-    envelope: Envelope,
+#[derive(Clone, Copy, Debug)]
+struct Charge {
     since: Tick,
     weight: usize,
 }
@@ -105,19 +107,35 @@ impl SendQueue {
     /// Queues a message, or returns it if the queue is full. Call [`SendQueue::wake`] afterwards, once per
     /// batch.
     pub fn push(&self, envelope: Envelope, now: Tick) -> Result<(), Box<Envelope>> {
-        let factor = if envelope.body.is_request() { 1 } else { NON_REQUEST_FACTOR };
-        let weight = weight(&envelope);
         let mut inner = self.lock();
-        // An empty queue accepts a message of any size; the frame limit bounds it.
-        let fits = inner.queued.len() < self.messages_max * factor
-            && (inner.queued.is_empty()
-                || inner.bytes + weight <= self.bytes_max.load(Ordering::Relaxed) * factor);
-        if !fits {
+        if !self.try_charge(&mut inner, &envelope, now) {
             return Err(Box::new(envelope));
         }
-        inner.bytes += weight;
-        inner.queued.push_back(Queued { envelope, since: now, weight });
+        inner.envelopes.push_back(envelope);
         Ok(())
+    }
+
+    /// Like [`SendQueue::push`] for each message. Returns those for which the queue is too full.
+    pub fn push_all(&self, mut batch: Vec<Envelope>, now: Tick) -> Vec<Envelope> {
+        let mut inner = self.lock();
+        let refused = batch.extract_if(.., |envelope| !self.try_charge(&mut inner, envelope, now)).collect();
+        inner.envelopes.extend(batch);
+        refused
+    }
+
+    /// Charges a message if it fits. The caller must then add it.
+    fn try_charge(&self, inner: &mut Inner, envelope: &Envelope, now: Tick) -> bool {
+        let factor = if envelope.body.is_request() { 1 } else { NON_REQUEST_FACTOR };
+        let weight = weight(envelope);
+        // An empty queue accepts a message of any size; the frame limit bounds it.
+        let fits = inner.charges.len() < self.messages_max * factor
+            && (inner.charges.is_empty()
+                || inner.bytes + weight <= self.bytes_max.load(Ordering::Relaxed) * factor);
+        if fits {
+            inner.bytes += weight;
+            inner.charges.push_back(Charge { since: now, weight });
+        }
+        fits
     }
 
     /// Wakes one writer.
@@ -140,17 +158,21 @@ impl SendQueue {
     pub fn take(&self, bytes_max: usize, into: &mut Vec<Envelope>) -> usize {
         let mut inner = self.lock();
         let mut bytes = 0;
-        while let Some(&Queued { weight, .. }) = inner.queued.front() {
-            if !into.is_empty() && (bytes + weight > bytes_max || into.len() >= BATCH_MAX) {
+        let mut len = into.len();
+        while let Some(&Charge { weight, .. }) = inner.charges.front() {
+            if len > 0 && (bytes + weight > bytes_max || len >= BATCH_MAX) {
                 break;
             }
-            let Some(next) = inner.queued.pop_front() else { break };
+            inner.charges.pop_front();
             bytes += weight;
-            self.taken.fetch_max(next.envelope.op.seq, Ordering::Relaxed);
-            into.push(next.envelope);
+            len += 1;
         }
+        let count = len - into.len();
+        let last_seq = inner.envelopes.range(..count).map(|envelope| envelope.op.seq).max();
+        self.taken.fetch_max(last_seq.unwrap_or(0), Ordering::Relaxed);
+        into.extend(inner.envelopes.drain(..count));
         inner.bytes = inner.bytes.saturating_sub(bytes);
-        let left = !inner.queued.is_empty();
+        let left = !inner.envelopes.is_empty();
         drop(inner);
         if left {
             self.wake();
@@ -165,30 +187,24 @@ impl SendQueue {
 
     /// Removes the messages queued at or before `before`, and the requests past their deadline.
     pub fn expire(&self, before: Tick, now: Tick) -> Vec<Envelope> {
-        self.extract(|queued| {
-            queued.since <= before || (queued.envelope.body.is_request() && queued.envelope.deadline <= now)
+        self.extract(|envelope, since| {
+            since <= before || (envelope.body.is_request() && envelope.deadline <= now)
         })
     }
 
     /// Removes the matching messages.
     pub fn remove(&self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
-        self.extract(|queued| matches(&queued.envelope))
+        self.extract(|envelope, _| matches(envelope))
     }
 
     /// Whether a queued message matches.
     pub fn contains(&self, matches: impl Fn(&Envelope) -> bool) -> bool {
-        self.lock().queued.iter().any(|queued| matches(&queued.envelope))
+        self.lock().envelopes.iter().any(matches)
     }
 
     /// The queued pages.
     pub fn pages(&self) -> Vec<MessageHeader> {
-        let inner = self.lock();
-        inner
-            .queued
-            .iter()
-            .map(|queued| MessageHeader::of(&queued.envelope))
-            .filter(|header| header.is_page)
-            .collect()
+        self.lock().envelopes.iter().map(MessageHeader::of).filter(|header| header.is_page).collect()
     }
 
     /// Drops a queued page, or asks the writer to cancel its stream.
@@ -206,22 +222,29 @@ impl SendQueue {
         std::mem::take(&mut self.lock().cancelled)
     }
 
-    fn extract(&self, stale: impl Fn(&Queued) -> bool) -> Vec<Envelope> {
+    /// Removes the messages that are stale, given the time at which they were queued.
+    fn extract(&self, is_stale: impl Fn(&Envelope, Tick) -> bool) -> Vec<Envelope> {
         let mut inner = self.lock();
-        if !inner.queued.iter().any(&stale) {
-            return Vec::new();
+        let Inner { envelopes, charges, bytes, .. } = &mut *inner;
+        let mut stale = Vec::new();
+        if !envelopes.iter().zip(&*charges).any(|(envelope, charge)| is_stale(envelope, charge.since)) {
+            return stale;
         }
-        let (expired, remaining): (VecDeque<_>, VecDeque<_>) = inner.queued.drain(..).partition(stale);
-        inner.bytes = remaining.iter().map(|queued| queued.weight).sum();
-        inner.queued = remaining;
-        expired.into_iter().map(|queued| queued.envelope).collect()
+        for (envelope, charge) in std::mem::take(envelopes).into_iter().zip(std::mem::take(charges)) {
+            if is_stale(&envelope, charge.since) {
+                *bytes -= charge.weight;
+                stale.push(envelope);
+            } else {
+                envelopes.push_back(envelope);
+                charges.push_back(charge);
+            }
+        }
+        stale
     }
 
     /// Removes all messages.
     pub fn drain(&self) -> Vec<Envelope> {
-        let mut inner = self.lock();
-        inner.bytes = 0;
-        std::mem::take(&mut inner.queued).into_iter().map(|queued| queued.envelope).collect()
+        self.extract(|_, _| true)
     }
 
     /// The total weight of the queued messages.
@@ -230,7 +253,7 @@ impl SendQueue {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.lock().queued.is_empty()
+        self.lock().envelopes.is_empty()
     }
 }
 
@@ -251,6 +274,17 @@ mod tests {
             queue.push(gossip(), Tick(0)).unwrap();
         }
         assert!(queue.push(gossip(), Tick(0)).is_err(), "other messages are bounded too");
+    }
+
+    #[test]
+    fn refused_message_delays_no_other_of_its_batch() {
+        let queue = SendQueue::new(100, 1000);
+        let batch = vec![request(1, 10), request(2, 5000), request(3, 10)];
+        let seqs = |batch: &[Envelope]| Vec::from_iter(batch.iter().map(|envelope| envelope.op.seq));
+        assert_eq!(seqs(&queue.push_all(batch, Tick(0))), [2]);
+        let mut out = Vec::new();
+        assert_eq!(queue.take(usize::MAX, &mut out), 2 * weight(&request(1, 10)));
+        assert_eq!((seqs(&out), queue.bytes()), (vec![1, 3], 0));
     }
 
     #[test]

@@ -57,6 +57,10 @@ impl EffectSink for WeakSwitchboard {
         self.with(|switchboard| switchboard.send(batch));
     }
 
+    fn send_batches(&self, batches: Vec<Vec<Envelope>>) {
+        self.with(|switchboard| switchboard.send_batches(batches));
+    }
+
     fn disk(&self, role: Role, slot: u32, generation: u32, batch: Vec<DiskRequest>) {
         self.with(|switchboard| switchboard.disk(role, slot, generation, batch));
     }
