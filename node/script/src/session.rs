@@ -121,7 +121,7 @@ impl ScriptSession {
     }
 
     fn parse(&self, spec: &Spec, arguments: &[Bytes]) -> Result<Action, Frame> {
-        spec.parse(arguments, self.workspace.now_ms(), self.server.database())
+        spec.parse(arguments, &|| self.workspace.now_ms(), self.server.database())
     }
 
     /// A script cannot leave its keyspace.

@@ -153,7 +153,7 @@ impl Decoder {
         }
         input.advance(header_bytes);
         self.missing = count;
-        self.arguments.reserve_exact(count.min(ARGUMENTS_RESERVED_MAX));
+        self.arguments = Vec::with_capacity(count.min(ARGUMENTS_RESERVED_MAX));
         Ok(true)
     }
 

@@ -58,12 +58,18 @@ pub(crate) struct Request<'a> {
     pub name: &'static str,
     /// The command's name as sent, and its arguments. Positions count from the name.
     pub arguments: &'a [Bytes],
-    pub now_ms: u64,
+    /// Reads the clock, which few commands need.
+    pub clock: &'a dyn Fn() -> u64,
     /// The selected database.
     pub database: u32,
 }
 
 impl<'a> Request<'a> {
+    /// The current Unix time in milliseconds.
+    pub fn now_ms(&self) -> u64 {
+        (self.clock)()
+    }
+
     pub fn at(&self, position: usize) -> Result<&'a Bytes, Frame> {
         self.arguments.get(position).ok_or_else(errors::syntax)
     }

@@ -20,8 +20,8 @@ use crate::errors::{self, EXCERPT_BYTES_MAX, error_of, excerpt};
 use crate::frame::Frame;
 use bytes::Bytes;
 use commands::GROUPS;
+use foldhash::HashMap;
 use refusals::{REFUSALS, RefusedCommands};
-use std::collections::HashMap;
 use std::sync::LazyLock;
 
 /// No name in the table is longer, even with its subcommand.
@@ -35,7 +35,7 @@ struct CommandEntry {
 }
 
 static INDEX: LazyLock<HashMap<&[u8], CommandEntry>> = LazyLock::new(|| {
-    let mut index = HashMap::<&[u8], CommandEntry>::new();
+    let mut index = HashMap::<&[u8], CommandEntry>::default();
     for spec in specs() {
         index.entry(spec.name.as_bytes()).or_default().spec = Some(spec);
         if let Some(container) = spec.container() {
@@ -105,5 +105,5 @@ pub fn lookup(arguments: &[Bytes]) -> Result<&'static Spec, Frame> {
 
 /// [`lookup`], then [`Spec::parse`] in database 0.
 pub fn parse(arguments: &[Bytes], now_ms: u64) -> Result<Action, Frame> {
-    lookup(arguments)?.parse(arguments, now_ms, 0)
+    lookup(arguments)?.parse(arguments, &|| now_ms, 0)
 }

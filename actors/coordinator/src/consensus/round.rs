@@ -17,6 +17,7 @@ use anser_proto::client::Failure;
 use anser_proto::consensus::register::RegisterAction;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::{Capability, Refusal, Tick};
+use smallvec::SmallVec;
 
 /// The first wait for a silent replica before the message is sent again. Messages are lost only with their
 /// connection.
@@ -35,7 +36,7 @@ pub(super) struct Round {
     /// Whether every quorum needs a replica that has refused the message for lack of space.
     pub is_stopped_by_space: bool,
     message: ReplicaRequest,
-    voters: Vec<NodeId>,
+    voters: SmallVec<[NodeId; 2]>,
     /// The replicas that refused the last copy of the message.
     refused: Vec<NodeId>,
     /// The replicas that have refused any copy for lack of space, and how often each has.
@@ -63,7 +64,7 @@ impl Round {
             began: send_at,
             learned: Register::default(),
             message,
-            voters: Vec::new(),
+            voters: SmallVec::new(),
             refused: Vec::new(),
             is_stopped_by_space: false,
             space_refusals: BTreeMap::new(),

@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use anser_model::{GcGeneration, NodeId, Requirement};
 use anser_proto::{Refusal, Tick};
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 /// A replica's acknowledgement.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +28,7 @@ struct Ack {
 /// The replicas that acknowledged the state.
 #[derive(Debug, Default)]
 pub(crate) struct Acks {
-    acks: Vec<Ack>,
+    acks: SmallVec<[Ack; 3]>,
     /// The first attempt of the key's current epoch. Earlier acknowledgements do not count: the replica may
     /// have left the replica set and returned empty.
     floor: Attempt,

@@ -2,11 +2,13 @@
 //!
 //! An entry may be earlier than necessary. Its operation then wakes spuriously, and registers its next time.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 use anser_proto::Tick;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use smallvec::SmallVec;
 
 /// Identifies an operation within this coordinator.
 pub(crate) type OpNumber = u64;
@@ -21,36 +23,46 @@ pub(crate) fn numbers_of<T>(operations: &OpMap<T>) -> Vec<OpNumber> {
     numbers
 }
 
-/// One entry per operation.
+/// One entry per operation. The operations of a batch mostly have the same time, and then share a timer. Its
+/// operations are sorted, and it has at least one.
 #[derive(Debug, Default)]
-pub(crate) struct OpTimers(BTreeSet<(Tick, OpNumber)>);
+pub(crate) struct OpTimers(BTreeMap<Tick, SmallVec<[OpNumber; 2]>>);
 
 impl OpTimers {
     pub fn add(&mut self, at: Tick, op: OpNumber) {
-        self.0.insert((at, op));
+        let operations = self.0.entry(at).or_default();
+        if operations.last() < Some(&op) {
+            operations.push(op);
+        } else if let Err(position) = operations.binary_search(&op) {
+            operations.insert(position, op);
+        }
     }
 
     pub fn remove(&mut self, at: Tick, op: OpNumber) {
-        self.0.remove(&(at, op));
+        let Entry::Occupied(mut timer) = self.0.entry(at) else { return };
+        let Ok(position) = timer.get().binary_search(&op) else { return };
+        timer.get_mut().remove(position);
+        if timer.get().is_empty() {
+            timer.remove();
+        }
     }
 
     /// The earliest wake-up.
     pub fn next(&self) -> Option<Tick> {
-        self.0.first().map(|(at, _)| *at)
+        self.0.keys().next().copied()
     }
 
     /// Removes and returns the earliest operation that is due.
     pub fn pop_due(&mut self, now: Tick) -> Option<OpNumber> {
-        let (at, _) = self.0.first()?;
-        if *at > now {
-            return None;
-        }
-        self.0.pop_first().map(|(_, op)| op)
+        let (&at, operations) = self.0.first_key_value().filter(|(at, _)| **at <= now)?;
+        let op = *operations.first()?;
+        self.remove(at, op);
+        Some(op)
     }
 
     #[cfg(test)]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.0.values().map(SmallVec::len).sum()
     }
 }
 
@@ -83,6 +95,16 @@ mod tests {
         assert_eq!(timers.pop_due(Tick(30)), Some(2));
         assert_eq!(timers.pop_due(Tick(30)), Some(3));
         assert_eq!((timers.pop_due(Tick(99)), timers.len()), (None, 0));
+    }
+
+    #[test]
+    fn operations_with_the_same_time_fire_oldest_first() {
+        let mut timers = OpTimers::default();
+        [3, 5, 1, 4, 3, 2].into_iter().for_each(|op| timers.add(Tick(10), op));
+        timers.remove(Tick(10), 4);
+        timers.remove(Tick(10), 9);
+        assert!(core::iter::from_fn(|| timers.pop_due(Tick(10))).eq([1, 2, 3, 5]));
+        assert_eq!(timers.next(), None);
     }
 
     #[test]

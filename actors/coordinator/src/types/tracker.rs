@@ -20,6 +20,8 @@ const AVOID_MS: u64 = 1_000;
 pub(crate) struct PeerTracker {
     /// At most one entry per ring member.
     peers: BTreeMap<NodeId, TrackedPeer>,
+    /// No node is avoided from this time on.
+    avoids_until: Tick,
     pub slow: SlowNodes,
 }
 
@@ -66,11 +68,13 @@ impl PeerTracker {
 
     /// Avoids a node that seems to be down.
     pub fn avoid(&mut self, node: NodeId, now: Tick) {
-        self.peer_mut(node).avoided_until = now.plus_ms(AVOID_MS);
+        let until = now.plus_ms(AVOID_MS);
+        self.peer_mut(node).avoided_until = until;
+        self.avoids_until = self.avoids_until.max(until);
     }
 
     pub fn is_avoided(&self, node: &NodeId, now: Tick) -> bool {
-        now < self.peer(node).avoided_until
+        now < self.avoids_until && now < self.peer(node).avoided_until
     }
 
     pub fn retain(&mut self, keep: impl Fn(&NodeId) -> bool) {

@@ -32,7 +32,7 @@ pub(crate) fn rpoplpush(request: &Request) -> Parsed {
 /// Only the blocking commands have an argument at `timeout_position`.
 fn move_item(request: &Request, from: End, to: End, timeout_position: usize) -> Parsed {
     let seconds = request.arguments.get(timeout_position);
-    let blocking = seconds.map_or(Ok(Blocking::No), |seconds| pop::timeout(seconds, request.now_ms))?;
+    let blocking = seconds.map_or(Ok(Blocking::No), |seconds| pop::timeout(seconds, request.now_ms()))?;
     let operation = Operation::MoveItem { route: route(request)?, from, to };
     Ok(Action::Compound { compound: Compound(Box::new(operation)), blocking })
 }

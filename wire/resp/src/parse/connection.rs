@@ -31,7 +31,8 @@ pub(crate) fn ping(request: &Request) -> Parsed {
 }
 
 pub(crate) fn time(request: &Request) -> Parsed {
-    let seconds_and_micros = [request.now_ms / 1000, request.now_ms % 1000 * 1000];
+    let now_ms = request.now_ms();
+    let seconds_and_micros = [now_ms / 1000, now_ms % 1000 * 1000];
     Ok(Action::Reply(Frame::Array(seconds_and_micros.map(|part| Frame::bulk(part.to_string())).into())))
 }
 
@@ -160,7 +161,7 @@ fn wait_timeout(request: &Request, position: usize) -> Result<u64, Frame> {
     let ms = number::integer(request.at(position)?)
         .ok_or_else(|| error("timeout is not an integer or out of range"))?;
     let timeout_ms = u64::try_from(ms).map_err(|_| error("timeout is negative"))?;
-    if ms.checked_add_unsigned(request.now_ms).is_none() {
+    if ms.checked_add_unsigned(request.now_ms()).is_none() {
         return Err(error("timeout is out of range"));
     }
     Ok(timeout_ms)

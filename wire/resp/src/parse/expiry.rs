@@ -42,7 +42,7 @@ pub(super) fn positive(request: &Request, text: &[u8], unit: Unit) -> Result<Exp
     if time <= 0 {
         return Err(invalid(request));
     }
-    unit.expiry(time, request.now_ms).ok_or_else(|| invalid(request))
+    unit.expiry(time, request.now_ms()).ok_or_else(|| invalid(request))
 }
 
 fn invalid(request: &Request) -> Frame {
@@ -62,7 +62,7 @@ pub(crate) fn expire(request: &Request, unit: Unit) -> Parsed {
     if gt && lt {
         return Err(error("GT and LT options at the same time are not compatible"));
     }
-    let expiry = unit.expiry(request.integer(2)?, request.now_ms).ok_or_else(|| invalid(request))?;
+    let expiry = unit.expiry(request.integer(2)?, request.now_ms()).ok_or_else(|| invalid(request))?;
     let (presence, comparison) = requirements([nx, xx, gt, lt]);
     request.any_type(KeyCommand::Expire { expiry, presence, comparison }, Shape::Plain)
 }

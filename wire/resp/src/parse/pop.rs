@@ -36,7 +36,7 @@ impl PopType {
 /// `BLPOP`, `BZPOPMIN` and their opposites.
 pub(crate) fn one(request: &Request, source: PopType, from: End) -> Parsed {
     let (seconds, names) = request.rest(1).split_last().ok_or_else(errors::syntax)?;
-    source.action(names, from, None, timeout(seconds, request.now_ms)?)
+    source.action(names, from, None, timeout(seconds, request.now_ms())?)
 }
 
 /// `LMPOP` and `ZMPOP`.
@@ -48,7 +48,7 @@ pub(crate) fn many(request: &Request, source: PopType) -> Parsed {
 /// `BLMPOP` and `BZMPOP`.
 pub(crate) fn many_blocking(request: &Request, source: PopType) -> Parsed {
     let (names, from, count) = many_arguments(request, 2, source)?;
-    source.action(names, from, Some(count), timeout(request.at(1)?, request.now_ms)?)
+    source.action(names, from, Some(count), timeout(request.at(1)?, request.now_ms())?)
 }
 
 /// The keys, the end and the count, from the number of keys at `position` on.

@@ -85,7 +85,7 @@ fn options<'a>(
                 return Ok((options, streams));
             }
             [name, ms, rest @ ..] if is(name, "block") => {
-                options.blocking = timeout(ms, request.now_ms)?;
+                options.blocking = timeout(ms, request.now_ms())?;
                 rest
             }
             [name, count, rest @ ..] if is(name, "count") => {

@@ -157,8 +157,13 @@ impl Spec {
     }
 
     /// Parses the arguments that [`lookup`](super::lookup) accepted. In a transaction, an error is the
-    /// command's reply. `database` is the selected one.
-    pub fn parse(&self, arguments: &[Bytes], now_ms: u64, database: u32) -> Result<Action, Frame> {
-        (self.parser)(&Request { name: self.name, arguments, now_ms, database })
+    /// command's reply. `clock` gives the Unix time in milliseconds, and `database` is the selected one.
+    pub fn parse(
+        &self,
+        arguments: &[Bytes],
+        clock: &dyn Fn() -> u64,
+        database: u32,
+    ) -> Result<Action, Frame> {
+        (self.parser)(&Request { name: self.name, arguments, clock, database })
     }
 }

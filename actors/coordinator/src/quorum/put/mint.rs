@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 use anser_model::NodeId;
 use anser_proto::Tick;
 use anser_proto::client::Failure;
+use smallvec::SmallVec;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MintStatus {
@@ -50,13 +51,13 @@ pub(crate) enum MintStep {
 #[derive(Debug)]
 pub(crate) struct Minting {
     /// The replicas, followed by `fallbacks` fallback nodes.
-    order: Vec<NodeId>,
+    order: SmallVec<[NodeId; 1]>,
     fallbacks: usize,
     /// Whether `order` has only its first node so far. Most puts need no other.
     is_order_partial: bool,
     /// Index in `order` of the next node to ask.
     next: usize,
-    attempts: Vec<MintAttempt>,
+    attempts: SmallVec<[MintAttempt; 2]>,
     /// How long one attempt is awaited before the next node is asked too.
     patience_us: u64,
     /// When to stop waiting for the latest attempt.
@@ -74,11 +75,11 @@ impl Minting {
     /// `left_us` is the time until the put's deadline.
     pub fn new(order: Vec<NodeId>, left_us: u64) -> Minting {
         Minting {
-            order,
+            order: order.into(),
             fallbacks: 0,
             is_order_partial: false,
             next: 0,
-            attempts: Vec::new(),
+            attempts: SmallVec::new(),
             patience_us: (left_us / MINT_PATIENCE_PARTS).max(MINT_PATIENCE_MS_MIN * 1000),
             move_on_at: None,
             again_at: None,
@@ -91,7 +92,7 @@ impl Minting {
 
     /// Begins with the first node of an order that [`Minting::complete_order`] will supply.
     pub fn begin_with(&mut self, first: NodeId) {
-        self.order = alloc::vec![first];
+        self.order = SmallVec::from_buf([first]);
         self.is_order_partial = true;
     }
 
@@ -109,7 +110,7 @@ impl Minting {
     }
 
     fn set_order(&mut self, MintOrder { replicas, fallbacks }: MintOrder) {
-        self.order = replicas;
+        self.order = replicas.into();
         self.fallbacks = fallbacks.len();
         self.order.extend(fallbacks);
         self.is_order_partial = false;

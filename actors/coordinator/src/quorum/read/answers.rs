@@ -98,6 +98,9 @@ impl ReadAnswers {
 
     /// Decides whether the answers meet `need`, counting fallback nodes for their replicas.
     pub fn choose(&self, need: &Requirement, fallbacks: &FallbackNodes) -> ReadChoice {
+        if self.len() < need.total() {
+            return ReadChoice::Wait;
+        }
         let known =
             |digest: u64| self.0.iter().any(|answer| answer.full.is_some() && answer.digest == digest);
         let is_covered = |answer: &Answer| answer.full.is_some() || known(answer.digest);

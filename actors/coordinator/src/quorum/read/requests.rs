@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use anser_model::NodeId;
 use anser_proto::replicate::ReadMode;
 use anser_proto::{Refusal, Tick};
+use smallvec::SmallVec;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadState {
@@ -44,7 +45,7 @@ impl Request {
 
 /// At most one request per replica.
 #[derive(Debug, Default)]
-pub(super) struct ReadRequests(Vec<Request>);
+pub(super) struct ReadRequests(SmallVec<[Request; 2]>);
 
 impl ReadRequests {
     /// Records a request or a retry.

@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 use anser_model::{NodeId, Requirement};
 use anser_proto::Tick;
 use anser_proto::quorum::gossip::PeerState;
+use smallvec::SmallVec;
 
 /// The live replicas, best first: the local one, then by gossip state, data centre and latency.
 pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
     let me = view.config.me;
-    let mut ranked = Vec::with_capacity(plan.replicas.len());
+    let mut ranked = SmallVec::<[_; 6]>::new();
     for replica in &plan.replicas {
         let node = replica.node;
         let peer_state = view.peer_state(&node);
@@ -20,7 +21,7 @@ pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
         }
     }
     ranked.sort_by_key(|(rank, _)| *rank);
-    ranked.into_iter().map(|(_, node)| node).collect()
+    ranked.iter().map(|(_, node)| *node).collect()
 }
 
 /// Occasionally picks a candidate beyond the first `count` for a latency probe.

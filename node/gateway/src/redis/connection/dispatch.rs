@@ -107,7 +107,7 @@ impl CommandDispatcher {
         let mut decoder = self.decoder.clone();
         while let Ok(Some(arguments)) = decoder.decode(&mut input) {
             let Ok(spec) = anser_resp::lookup(&arguments) else { continue };
-            if let Ok(action) = spec.parse(&arguments, session.store().now_ms(), session.database()) {
+            if let Ok(action) = spec.parse(&arguments, &|| session.store().now_ms(), session.database()) {
                 collect(&action);
             }
         }
@@ -184,8 +184,8 @@ impl CommandDispatcher {
         let spec = anser_resp::lookup(arguments)?;
         let store = self.session.store();
         let parse = || {
-            let action =
-                spec.parse(arguments, store.now_ms(), self.session.database()).unwrap_or_else(Action::Reply);
+            let parsed = spec.parse(arguments, &|| store.now_ms(), self.session.database());
+            let action = parsed.unwrap_or_else(Action::Reply);
             let is_restricted =
                 self.session.client.is_subscribed() && self.session.protocol() == Protocol::Resp2;
             if is_restricted { pubsub::commands::restrict(spec, action) } else { action }
