@@ -51,7 +51,7 @@ impl Memtable {
         self.logged = self.logged.saturating_add(key.as_bytes().len() + added);
         self.stubs += u64::from(KeyState::encoded_has_stubs(&state));
         let entry = MemtableEntry { state, lsn, fingerprint, replaces };
-        match self.entries.insert(key.memtable_key().clone(), entry) {
+        match self.entries.insert(key.memtable_key(), entry) {
             Some(old) => {
                 self.bytes = (self.bytes + added).saturating_sub(old.state.len());
                 self.obsoletes = self.obsoletes.saturating_add(key.as_bytes().len() + old.state.len());

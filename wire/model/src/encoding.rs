@@ -6,6 +6,9 @@
 
 use alloc::vec::Vec;
 
+/// The length of the longest varint.
+const VARINT_BYTES_MAX: usize = 10;
+
 /// A bounds-checked reader over a byte slice.
 ///
 /// Every read returns `None` if the input is truncated or invalid. The position is unspecified after that.
@@ -75,15 +78,13 @@ impl<'a> ByteReader<'a> {
             return Some(u64::from(*byte));
         }
         let mut value = 0;
-        for shift in (0..64).step_by(7) {
-            let byte = self.byte()?;
-            let bits = u64::from(byte & 0x7f);
-            if (bits << shift) >> shift != bits || (CANONICAL && byte == 0) {
-                return None;
-            }
-            value |= bits << shift;
-            if byte & 0x80 == 0 {
-                return Some(value);
+        for (index, byte) in self.0.iter().copied().take(VARINT_BYTES_MAX).enumerate() {
+            value |= u64::from(byte & 0x7f) << (7 * index);
+            if byte < 0x80 {
+                // The last possible byte holds a single bit.
+                let overflows = index == VARINT_BYTES_MAX - 1 && byte > 1;
+                self.take(index + 1)?;
+                return (!overflows && (byte != 0 || !CANONICAL)).then_some(value);
             }
         }
         None
@@ -104,6 +105,7 @@ impl<'a> ByteReader<'a> {
 
     /// Reads the canonical count of items that take at least `bytes_min` bytes each. Rejects a count that the
     /// rest of the input cannot hold, so the caller may allocate for it.
+    #[inline]
     pub(crate) fn count(&mut self, bytes_min: usize) -> Option<usize> {
         let count = usize::try_from(self.canonical_varint()?).ok()?;
         (count <= self.0.len() / bytes_min.max(1)).then_some(count)

@@ -77,20 +77,21 @@ impl Bucket {
         }
     }
 
-    /// Sets the entry of a key, and returns the previous one.
-    pub fn insert(&mut self, key: MemtableKey, entry: MemtableEntry) -> Option<MemtableEntry> {
+    /// Sets the entry of a key, and returns the previous one. The key is borrowed, since its first clone
+    /// allocates.
+    pub fn insert(&mut self, key: &MemtableKey, entry: MemtableEntry) -> Option<MemtableEntry> {
         match self {
-            Bucket::Slice(pairs) => match find(pairs, &key) {
+            Bucket::Slice(pairs) => match find(pairs, key) {
                 Ok(at) => pairs.get_mut(at).map(|(_, previous)| replace(previous, entry)),
                 Err(at) => {
                     let mut grown = core::mem::take(pairs).into_vec();
                     grown.reserve_exact(1);
-                    grown.insert(at, (key, entry));
+                    grown.insert(at, (key.clone(), entry));
                     *self = Bucket::of(grown);
                     None
                 }
             },
-            Bucket::Tree(tree) => match tree.entry(key) {
+            Bucket::Tree(tree) => match tree.entry(key.clone()) {
                 btree_map::Entry::Occupied(previous) => Some(replace(previous.into_mut(), entry)),
                 btree_map::Entry::Vacant(vacant) => {
                     vacant.insert(entry);

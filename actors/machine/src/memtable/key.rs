@@ -48,13 +48,11 @@ impl PartialOrd for MemtableKey {
 
 impl From<Bytes> for MemtableKey {
     fn from(bytes: Bytes) -> MemtableKey {
-        let (words, rest) = bytes.as_chunks::<WORD_BYTES>();
-        let mut last = [0; WORD_BYTES];
-        last.iter_mut().zip(rest).for_each(|(to, from)| *to = *from);
-        let mut head = [0; HEAD_WORDS];
-        for (to, from) in head.iter_mut().zip(words.iter().chain([&last])) {
-            *to = u64::from_be_bytes(*from);
-        }
+        let mut padded = [[0; WORD_BYTES]; HEAD_WORDS];
+        let length = bytes.len().min(HEAD_WORDS * WORD_BYTES);
+        let (start, _) = padded.as_flattened_mut().split_at_mut(length);
+        start.copy_from_slice(bytes.split_at(length).0);
+        let head = padded.map(u64::from_be_bytes);
         MemtableKey { head, bytes }
     }
 }

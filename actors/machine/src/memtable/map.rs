@@ -106,7 +106,7 @@ impl MemtableMap {
 
     /// Sets the entry of a key and returns the previous one. [`MemtableEntry::replaces`] keeps the value from
     /// the key's first entry.
-    pub fn insert(&mut self, key: MemtableKey, entry: MemtableEntry) -> Option<MemtableEntry> {
+    pub fn insert(&mut self, key: &MemtableKey, entry: MemtableEntry) -> Option<MemtableEntry> {
         let prefix = key.prefix();
         let bucket = self.buckets.table_of(prefix).entry(prefix).or_insert_with(|| {
             self.prefixes.add(prefix);
@@ -193,7 +193,7 @@ impl FromIterator<(MemtableKey, MemtableEntry)> for MemtableMap {
     fn from_iter<I: IntoIterator<Item = (MemtableKey, MemtableEntry)>>(all: I) -> MemtableMap {
         let mut entries = MemtableMap::default();
         for (key, entry) in all {
-            entries.insert(key, entry);
+            entries.insert(&key, entry);
         }
         entries
     }
@@ -251,7 +251,7 @@ mod tests {
                     fingerprint: Fingerprint::NONE,
                     replaces: Superseded::NOTHING,
                 };
-                assert_eq!(entries.insert(key.clone(), entry.clone()), map.insert(key, entry));
+                assert_eq!(entries.insert(&key, entry.clone()), map.insert(key, entry));
             }
             assert_eq!((entries.len(), entries.get(&other)), (map.len(), map.get(&other)));
             assert!(entries.iter().eq(&map));

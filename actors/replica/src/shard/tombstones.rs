@@ -5,6 +5,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use anser_machine::MemtableKey;
 use anser_model::KeyState;
 use anser_model::merkle::TreeId;
 use anser_model::ring::KeyPosition;
@@ -21,12 +22,13 @@ const LOW_BYTES: usize = BYTES_MAX / 4;
 /// Length of the partition and keyspace prefix of a stored key.
 const TREE_PREFIX_BYTES: usize = 6;
 /// Memory used by an entry in addition to its key.
-const ENTRY_OVERHEAD_BYTES: usize = 72;
+const ENTRY_OVERHEAD_BYTES: usize = 104;
 
 /// Candidates for tombstone GC, in key order.
 #[derive(Debug, Default)]
 pub(crate) struct TombstoneIndex {
-    entries: BTreeMap<Bytes, TombstoneEntry>,
+    /// Every write searches it, and these keys compare without following a pointer.
+    entries: BTreeMap<MemtableKey, TombstoneEntry>,
     bytes: usize,
     expiring_bytes: usize,
     next_revision: u64,
@@ -76,7 +78,7 @@ impl TombstoneIndex {
         let key = key.as_bytes();
         if self.bytes + bytes <= BYTES_MAX && expiring_bytes <= EXPIRING_BYTES_MAX {
             let entry = TombstoneEntry { dead_from_ms, is_expiring, revision: self.next_revision };
-            self.entries.insert(Bytes::copy_from_slice(key), entry);
+            self.entries.insert(Bytes::copy_from_slice(key).into(), entry);
             self.bytes += bytes;
             self.expiring_bytes = expiring_bytes;
             self.next_revision += 1;
@@ -93,7 +95,7 @@ impl TombstoneIndex {
     }
 
     pub fn get(&self, key: &StoreKey) -> Option<TombstoneEntry> {
-        self.entries.get(key.as_bytes()).copied()
+        self.entries.get(key.memtable_key()).copied()
     }
 
     pub fn len(&self) -> usize {
@@ -111,7 +113,7 @@ impl TombstoneIndex {
     }
 
     fn remove(&mut self, key: &StoreKey) {
-        if let Some(entry) = self.entries.remove(key.as_bytes()) {
+        if let Some(entry) = self.entries.remove(key.memtable_key()) {
             let bytes = entry_bytes(key);
             self.bytes = self.bytes.saturating_sub(bytes);
             self.expiring_bytes =
@@ -131,7 +133,8 @@ impl TombstoneIndex {
         for TreeId { partition, keyspace } in trees {
             let from = StoreKey::before(*partition, *keyspace, KeyPosition(0));
             let is_in_tree = |key: &Bytes| key.get(..TREE_PREFIX_BYTES) == from.get(..TREE_PREFIX_BYTES);
-            let keys = self.entries.range(from.clone()..).map(|(key, _)| key.clone());
+            let keys =
+                self.entries.range(MemtableKey::from(from.clone())..).map(|(key, _)| key.as_bytes().clone());
             let keys: Vec<Bytes> = keys.take_while(is_in_tree).collect();
             keys.into_iter().filter_map(StoreKey::parse).for_each(|key| self.remove(&key));
         }
@@ -139,10 +142,11 @@ impl TombstoneIndex {
 
     /// The keys that are dead at `at_ms`, starting after the cursor and wrapping around.
     pub fn dead_keys(&self, at_ms: u64) -> impl Iterator<Item = StoreKey> {
-        let after = self.entries.range::<Bytes, _>((Bound::Excluded(&self.cursor), Bound::Unbounded));
-        let before = self.entries.range::<Bytes, _>(..=&self.cursor);
+        let cursor = MemtableKey::from(self.cursor.clone());
+        let after = self.entries.range((Bound::Excluded(cursor.clone()), Bound::Unbounded));
+        let before = self.entries.range(..=cursor);
         let dead = after.chain(before).filter(move |(_, entry)| entry.dead_from_ms <= at_ms);
-        dead.filter_map(|(key, _)| StoreKey::parse(key.clone()))
+        dead.filter_map(|(key, _)| StoreKey::parse(key.as_bytes().clone()))
     }
 
     pub fn set_cursor(&mut self, key: &StoreKey) {

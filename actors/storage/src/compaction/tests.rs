@@ -53,7 +53,7 @@ impl Fixture {
             let replaces =
                 before.map_or(Superseded::NOTHING, |before| Superseded::of(&before, Fingerprint(1)));
             frozen.entries.insert(
-                key.into(),
+                &key.into(),
                 MemtableEntry { state, lsn: Lsn(1), fingerprint: Fingerprint(1), replaces },
             );
         }

@@ -245,7 +245,7 @@ fn bit_flip_in_an_sstable_is_detected() {
     let mut manifest = Manifest::default();
     let mut states = frozen(0..60, 1);
     states.entries.insert(
-        Bytes::from_static(b"keylarge").into(),
+        &Bytes::from_static(b"keylarge").into(),
         MemtableEntry {
             state: noise(20_000),
             lsn: Lsn(1),

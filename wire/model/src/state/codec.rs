@@ -154,7 +154,7 @@ fn read_with_cells(
 fn read_versions(reader: &mut ByteReader<'_>, kind: u8, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
     let mut state = read_state(reader, keep)?;
     if matches!(kind, KIND_WITH_WATERMARK | KIND_WITH_STUBS_AND_WATERMARK) {
-        state = read_watermark(reader, state)?;
+        state.watermark = Some(read_watermark(reader, &state.live)?);
     }
     (state.kind_of_versions() == kind).then_some(state)
 }
@@ -193,23 +193,22 @@ fn put_watermark(out: &mut Vec<u8>, watermark: &Stamp, live: &[(RequestId, Versi
 
 /// Reads the watermark of kind 2 or 6. No live version may be below it, and if it is live itself, it must
 /// be encoded by index.
-fn read_watermark(reader: &mut ByteReader<'_>, mut state: KeyState) -> Option<KeyState> {
+fn read_watermark(reader: &mut ByteReader<'_>, live: &[(RequestId, Version)]) -> Option<Stamp> {
     let stamp = |(rid, version): &(RequestId, Version)| Stamp { issued: version.issued, rid: *rid };
     let watermark = match usize::try_from(reader.canonical_varint()?).ok()?.checked_sub(1) {
-        Some(index) => stamp(state.live.get(index)?),
+        Some(index) => stamp(live.get(index)?),
         None => {
             let issued = Hlc(reader.u64()?);
             let rid =
                 RequestId { writer: u128::from_le_bytes(reader.array()?), seq: reader.canonical_varint()? };
             let watermark = Stamp { issued, rid };
-            if state.live.iter().any(|live| stamp(live) == watermark) {
+            if live.iter().any(|live| stamp(live) == watermark) {
                 return None;
             }
             watermark
         }
     };
-    state.watermark = Some(watermark);
-    state.live.iter().all(|live| stamp(live) >= watermark).then_some(state)
+    live.iter().all(|live| stamp(live) >= watermark).then_some(watermark)
 }
 
 fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
