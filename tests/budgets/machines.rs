@@ -6,7 +6,8 @@
 use crate::sample::{self, WALL_MS, key};
 use anser_coordinator::{Config, Coordinator};
 use anser_machine::{
-    DirectoryTrust, DiskRequest, Effect, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, PeerView, Peers,
+    DirectoryTrust, DiskRequest, EffectsByKind, Event, Fact, Feedback, Lsn, Machine, Now, Outbox, PeerView,
+    Peers,
 };
 use anser_model::ring::{DcName, Record};
 use anser_model::state::register::Request;
@@ -41,6 +42,8 @@ pub struct Cluster {
     out: Outbox,
     todo: VecDeque<(usize, Role, Event)>,
     reply: Option<ClientReply>,
+    /// The vectors in which effects have left the outbox. On a node, all steps of a drain share them.
+    pub batch_vectors: u64,
 }
 
 impl Cluster {
@@ -54,6 +57,7 @@ impl Cluster {
             out: Outbox::new(),
             todo: VecDeque::new(),
             reply: None,
+            batch_vectors: 0,
         };
         for at in 0..cluster.nodes.len() {
             cluster.begin(at, &record);
@@ -183,17 +187,19 @@ impl Cluster {
     fn carry_out(&mut self, at: usize, role: Role) {
         let order = &self.order;
         let todo = &mut self.todo;
-        for effect in self.out.drain() {
-            match effect {
-                Effect::Send(Envelope { body: Body::ClientReply(reply), .. }) => self.reply = Some(reply),
-                Effect::Send(envelope) => {
-                    let to = order.iter().position(|node| *node == envelope.to.node).unwrap();
-                    todo.push_back((to, envelope.to.role, Event::Message(envelope)));
-                }
-                Effect::Disk(request) => {
-                    todo.extend(disk(request).into_iter().map(|feedback| (at, role, Event::Own(feedback))));
-                }
-                Effect::Publish(_) | Effect::Count(_) => {}
+        let EffectsByKind { disk_requests, batches, .. } = self.out.take_by_kind();
+        let vectors =
+            usize::from(!disk_requests.is_empty()) + usize::from(!batches.is_empty()) + batches.len();
+        self.batch_vectors += vectors as u64;
+        for request in disk_requests {
+            todo.extend(disk(request).into_iter().map(|feedback| (at, role, Event::Own(feedback))));
+        }
+        for envelope in batches.into_iter().flatten() {
+            if let Body::ClientReply(reply) = envelope.body {
+                self.reply = Some(reply);
+            } else {
+                let to = order.iter().position(|node| *node == envelope.to.node).unwrap();
+                todo.push_back((to, envelope.to.role, Event::Message(envelope)));
             }
         }
     }

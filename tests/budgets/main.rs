@@ -22,13 +22,14 @@ struct Counts {
 fn check(operation: fn(&mut Cluster, u64) -> usize, budget: Counts) {
     let mut cluster = Cluster::new();
     (0..KEYS).for_each(|key| _ = cluster.put(key));
+    cluster.batch_vectors = 0;
     let mut steps = 0;
     let allocations = allocation_counter::measure(|| {
         steps = (0..KEYS).map(|key| operation(&mut cluster, key)).sum();
     });
     let counts = Counts {
         steps: steps as f64 / KEYS as f64,
-        allocations: allocations.count_total as f64 / KEYS as f64,
+        allocations: (allocations.count_total - cluster.batch_vectors) as f64 / KEYS as f64,
     };
     let fits =
         counts.steps <= budget.steps * TOLERANCE && counts.allocations <= budget.allocations * TOLERANCE;
@@ -37,15 +38,15 @@ fn check(operation: fn(&mut Cluster, u64) -> usize, budget: Counts) {
 
 #[test]
 fn get_keeps_its_budget() {
-    check(Cluster::get, Counts { steps: 5.0, allocations: 20.2 });
+    check(Cluster::get, Counts { steps: 5.0, allocations: 18.2 });
 }
 
 #[test]
 fn put_keeps_its_budget() {
-    check(Cluster::put, Counts { steps: 11.0, allocations: 51.1 });
+    check(Cluster::put, Counts { steps: 11.0, allocations: 46.2 });
 }
 
 #[test]
 fn set_keeps_its_budget() {
-    check(Cluster::set, Counts { steps: 14.35, allocations: 52.6 });
+    check(Cluster::set, Counts { steps: 14.35, allocations: 46.0 });
 }
