@@ -8,8 +8,8 @@
 //! before. A client that has left waits only for those that have left earlier, so the waits form no cycle. A
 //! script names its undeclared keys only as it runs, and so fails if a later write has not waited for it.
 //!
-//! Large writes may take much longer than a command waits to start. A Redis client outwaits them nevertheless,
-//! since a worker that gets an error for another client's timeout may exit.
+//! Large writes may take much longer than a command waits to start. A Redis client outwaits them
+//! nevertheless, since a worker that gets an error for another client's timeout may exit.
 //!
 //! Each abandoned connection or request has one entry, whose size the limits on its commands bound.
 

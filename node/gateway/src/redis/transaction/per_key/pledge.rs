@@ -5,8 +5,8 @@
 //! data, the keys that only gain data run even after the refusal of another key.
 //!
 //! Invariant (I-333): the first pledged phase starts only after the remaining additions have passed their
-//! [`check`]. From then on, no outage, full disk or full queue ends them while its client is known to be connected.
-//! A client's departure alone does not end them either, since it may only have timed out.
+//! [`check`]. From then on, no outage, full disk or full queue ends them while its client is known to be
+//! connected. A client's departure alone does not end them either, since it may only have timed out.
 
 mod check;
 
@@ -36,7 +36,7 @@ const TRANSACTION_PAUSE: Duration = Duration::from_secs(1);
 const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
-/// How long an addition outwaits an outage without its client. Later writes of the block's keys wait behind it.
+/// How long an addition outwaits an outage without its client. Later writes of its block's keys wait.
 const ADDITION_GRACE: Duration = Duration::from_secs(60);
 
 /// What a plan does for its block. That decides which failures it outwaits, and for how long.
@@ -99,7 +99,7 @@ pub(super) async fn fulfil(
     role: PlanRole,
 ) -> Result<Verdict, Failure> {
     let Plan { session, start_by, .. } = plan;
-    // Without its client, the block's deadline stays in the past after an outage. That ends only the removals.
+    // Without its client, the block's deadline stays in the past after an outage. That ends only removals.
     if role.is_only_addition() {
         plan.start_by = start_by.max(Instant::now() + session.store().config().wait_max);
     }
