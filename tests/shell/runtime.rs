@@ -2,7 +2,8 @@
 
 use anser_host::{Factory, HostConfig};
 use anser_machine::{Count, DiskRequest, Fact, Feedback, Now};
-use anser_proto::{Body, Envelope, Refusal, Tick};
+use anser_model::NodeId;
+use anser_proto::{Body, Envelope, Refusal, Role, Tick};
 use std::fmt;
 
 /// The initial monotonic time. Not zero, so that earlier times can be represented.
@@ -46,13 +47,14 @@ pub enum Output {
 }
 
 impl Output {
-    /// The effect's kind. The host batches a drain's effects by kind, so it preserves order only within a
-    /// kind.
-    pub fn kind(&self) -> u8 {
+    /// The effect's kind, and a message's receiver. The host batches a drain's effects by those, so it
+    /// preserves order only within such a batch.
+    pub fn kind(&self) -> (u8, Option<(NodeId, Role)>) {
         match self {
-            Output::Publish(_) | Output::Count(_) => 0,
-            Output::Disk(..) => 1,
-            Output::Send(_) => 2,
+            Output::Publish(_) => (0, None),
+            Output::Count(_) => (1, None),
+            Output::Disk(..) => (2, None),
+            Output::Send(Envelope { to, .. }) => (3, Some((to.node, to.role))),
         }
     }
 
