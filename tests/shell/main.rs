@@ -5,10 +5,10 @@
 //! one seed: on a reference model of the host, and on the real host, on one thread in virtual time. Nodes
 //! crash and recover from their disks, machines panic at random steps, and messages are lost.
 //!
-//! For each actor and millisecond, the test compares the sequence of effects of each kind: facts, counts, disk
-//! requests with their generation, and the messages for each node and role. It ignores batching and the order
-//! across kinds, which the host does not preserve. Effects determine all later events, so the runs diverge
-//! permanently at the first difference.
+//! For each actor and millisecond, the test compares the sequence of effects of each kind: facts, counts,
+//! disk requests with their generation, and the messages for each node and role. It ignores batching and the
+//! order across kinds, which the host does not preserve. Effects determine all later events, so the runs
+//! diverge permanently at the first difference.
 
 mod bare;
 mod clients;
