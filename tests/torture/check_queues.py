@@ -19,11 +19,9 @@ def find_witnesses(key: Key, adds: dict[str, Operation]) -> dict[Operation, Oper
     """For each acknowledged job, the first reply to show that it has left the queue, if there is one."""
     # A pop proves that all jobs which were acknowledged before some time have left.
     proofs: list[tuple[float, Operation]] = []
-    outranked = key.outranked("pop")
     for pop in key.acknowledged("pop"):
         if not pop.result:
-            if pop not in outranked:
-                proofs.append((pop.started, pop))
+            proofs.append((pop.started, pop))
         elif key.shape == "list" and pop.result[0] in adds:
             proofs.append((adds[pop.result[0]].started, pop))
     proofs.sort(key=lambda proof: proof[0])

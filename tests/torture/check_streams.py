@@ -109,12 +109,9 @@ def check_deliveries(key: Key) -> Iterator[Violation]:
         elif first.precedes(second) and first.result[-1] > second.result[0]:
             yield Violation(Rule.REORDERED, key, second, (first,))
     appends = key.acknowledged("append")
-    outranked = key.outranked("deliver")
     for delivery in deliveries:
         if delivery.result:
             passed = [append for append in appends if append.result < delivery.result[-1][0]]
-        elif delivery in outranked:
-            continue
         else:
             passed = [append for append in appends if append.precedes(delivery)]
         yield from check_passed(key, delivery, passed)

@@ -168,23 +168,6 @@ class Key:
     def acknowledged(self, *actions: str) -> list[Operation]:
         return [operation for operation in self.having(*actions) if operation.is_ok]
 
-    def outranked(self, action: str) -> set[Operation]:
-        """The blocking calls that ran beside another one on their node.
-
-        Such a call may time out without an element, if the elements are owed to clients that came earlier.
-        """
-        calls = [call for call in self.having(action) if call.form == "blocking"]
-        found = set()
-        # For each node, the call that ends last among those that have begun.
-        longest: dict[str, Operation] = {}
-        for call in sorted(calls, key=lambda call: call.started):
-            other = longest.setdefault(call.host, call)
-            if other is not call and call.started <= other.ended:
-                found |= {call, other}
-            if call.ended > other.ended:
-                longest[call.host] = call
-        return found
-
     def is_fresh(self, read: Operation) -> bool:
         """Whether a read must reflect every write that preceded it."""
         return self.keyspace.has_fresh_reads or read.source is Source.SETTLED

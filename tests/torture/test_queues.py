@@ -44,15 +44,6 @@ class Lists(Checker):
         self.judge(Rule.REORDERED, elements(2, "y", "x"))
         self.judge(Rule.LOST, pop(2), pop(3, "x"), pop(4, "y"))
 
-    def test_blocking_pop_may_leave_the_jobs_to_another_client_of_its_node(self) -> None:
-        empty = pop(3, form="blocking", host="m1")
-        for host, ended, rule in (("m1", 4, None), ("m2", 4, Rule.LOST), ("m1", 2.5, Rule.LOST)):
-            waiting = write("pop", 2, "", REFUSED, ended=ended, form="blocking", host=host)
-            self.judge(rule, waiting, empty, pop(5, "x"), pop(6, "y"))
-        waiting = write("pop", 2, "", REFUSED, ended=4, form="blocking", host="m1")
-        self.judge(Rule.LOST, waiting, pop(3, host="m1"), pop(5, "x"), pop(6, "y"))
-        self.judge(Rule.VANISHED, waiting, empty, elements(5, "y"))
-
     def test_every_kind_of_reply_shows_a_vanished_job(self) -> None:
         for witness in (pop(2), pop(2, "y"), elements(2, "y")):
             self.judge(Rule.VANISHED, witness)

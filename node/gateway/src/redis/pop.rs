@@ -1,11 +1,10 @@
 //! Pops from several keys, blocking pops, and the commands that move data between keys.
 //!
 //! Invariants: a timeout or a closed input never ends an attempt of a pop that has been sent. A blocking
-//! command answers nil only after it has seen each of its keys empty, or with no more elements than the
-//! node has earlier clients waiting for it (I-267).
+//! command answers nil only after it has seen each of its keys empty (I-267).
 
 use crate::redis::blocked::turn::HeldTurn;
-use crate::redis::blocked::{ArrivalRank, OUTAGE_MAX, Places, PopKind, QueueDemand};
+use crate::redis::blocked::{OUTAGE_MAX, Places, PopKind, Precedence, QueueDemand};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -167,9 +166,9 @@ async fn take_within(
     attempt: impl AsyncFn(&Key, AttemptTiming<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
     let started = Instant::now();
-    let rank = session.service.blocked.arrive();
+    let precedence = Precedence::new(session);
     let attempt_unless_owed = async |key: &Key, timing: AttemptTiming<'_>| {
-        if is_owed_to_others(session, rank, key, sources.probe, timing.start_by).await? {
+        if precedence.yields(key, sources.probe, timing.start_by).await? {
             return Ok::<_, StoreError>(None);
         }
         attempt(key, timing).await
@@ -181,17 +180,27 @@ async fn take_within(
     }
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
     let demands: Vec<_> = sources.keys.iter().map(|key| (key, QueueDemand::Elements(1))).collect();
-    let places = session.service.blocked.join(rank, scope, &demands, sources.probe)?;
-    while let Some(turn) = next_turn(session, &places, started, limit).await? {
-        // The watch of a preferred key may be slower, although its element came first.
-        for preferred in sources.keys.iter().take_while(|other| **other != turn.key) {
-            turn.note_delay();
+    let places = session.service.blocked.join(precedence.rank(), scope, &demands, sources.probe)?;
+    let try_again = async |keys: &[Key]| {
+        for key in keys {
             // Blocking is not a delay: the client has asked for it.
-            let popped = outwait(session, preferred, Instant::now(), &attempt_unless_owed).await?;
+            let popped = outwait(session, key, Instant::now(), &attempt_unless_owed).await?;
             // As in Redis, a key that gets another type does not end the wait.
             if popped.as_ref().is_some_and(|frame| !frame.is_error()) {
-                return Ok(popped);
+                return Ok::<_, StoreError>(popped);
             }
+        }
+        Ok(None)
+    };
+    while let Some(turn) = next_turn(session, &places, started, limit).await? {
+        // The watch of a preferred key may be slower, although its element came first.
+        let position = sources.keys.iter().take_while(|other| **other != turn.key).count();
+        let (preferred, _) = sources.keys.split_at(position);
+        if !preferred.is_empty() {
+            turn.note_delay();
+        }
+        if let Some(popped) = try_again(preferred).await? {
+            return Ok(Some(popped));
         }
         let popping = async { outwait(session, &turn.key, Instant::now(), &attempt).await };
         let Some(popped) = turn.pop_in_order(sources.kind, &session.ending, popping).await.transpose()?
@@ -206,7 +215,8 @@ async fn take_within(
             return Ok(popped);
         }
     }
-    Ok(None)
+    drop(places);
+    precedence.recheck(async || try_again(sources.keys).await).await
 }
 
 /// A blocked client's next turn; `None` once `limit` has passed, or its input has ended.
@@ -228,27 +238,6 @@ pub(super) async fn next_turn<'a>(
     // The wait has not delayed the commands behind it: the client has asked for it.
     session.waits.restart();
     Ok(None)
-}
-
-/// Whether earlier clients wait for all elements of a key. Any surplus is free, or every pop of a long list
-/// would have to pass through the queue.
-pub(super) async fn is_owed_to_others(
-    session: &Session,
-    rank: ArrivalRank,
-    key: &Key,
-    probe: &Command,
-    start_by: Instant,
-) -> Result<bool, StoreError> {
-    let keyspace = session.keyspace()?.id;
-    let are_waiting = |clients| session.service.blocked.has_earlier(rank, keyspace, key, probe, clients);
-    if !are_waiting(1) {
-        return Ok(false);
-    }
-    Ok(match session.execute_one(key, probe.clone(), start_by).await? {
-        Reply::Integer(elements) => usize::try_from(elements).is_ok_and(are_waiting),
-        // The attempt reports the error.
-        _ => false,
-    })
 }
 
 /// Repeats an attempt that was due at `due` while it fails temporarily, for [`OUTAGE_MAX`] or until the input

@@ -6,7 +6,7 @@
 
 use crate::cause::Cause;
 use crate::redis::blocked::turn::HeldTurn;
-use crate::redis::blocked::{ArrivalRank, PopKind, QueueDemand};
+use crate::redis::blocked::{PopKind, Precedence, QueueDemand};
 use crate::redis::outcome::REPLY_BYTES_MAX;
 use crate::redis::pop::{self, AttemptTiming};
 use crate::redis::session::{Session, unexpected_reply};
@@ -29,7 +29,7 @@ struct ReadPass<'a> {
     session: &'a Session,
     read: &'a StreamRead,
     /// `None` if the read does not block.
-    rank: Option<ArrivalRank>,
+    precedence: Option<&'a Precedence<'a>>,
     /// The turn that has woken the client.
     turn: Option<&'a HeldTurn<'a>>,
 }
@@ -58,10 +58,10 @@ pub(crate) async fn run(
 async fn read_first(
     session: &Session,
     read: &mut StreamRead,
-    rank: Option<ArrivalRank>,
+    precedence: Option<&Precedence<'_>>,
     arrival: Instant,
 ) -> Result<Frame, StoreError> {
-    let pass = ReadPass { session, read, rank, turn: None };
+    let pass = ReadPass { session, read, precedence, turn: None };
     if read.needs_checks() {
         let checks: Vec<_> = read.parts.iter().map(|(key, _)| (key.clone(), read.probe.clone())).collect();
         let PartResults { replies, failure } = pass.execute_all(&checks, arrival).await;
@@ -82,8 +82,8 @@ async fn read_within(
     arrival: Instant,
 ) -> Result<Frame, StoreError> {
     let started = Instant::now();
-    let rank = session.service.blocked.arrive();
-    let frame = read_first(session, read, Some(rank), arrival).await?;
+    let precedence = Precedence::new(session);
+    let frame = read_first(session, read, Some(&precedence), arrival).await?;
     if frame != StreamRead::NOTHING {
         return Ok(frame);
     }
@@ -91,12 +91,12 @@ async fn read_within(
     let demands: Vec<_> =
         read.positions().map(|(key, after)| (key, after.map_or(share, QueueDemand::EntriesAfter))).collect();
     let scope = Scope::new(session.store(), &session.caller()?, &session.keyspace()?);
-    let places = session.service.blocked.join(rank, scope, &demands, &read.probe)?;
+    let places = session.service.blocked.join(precedence.rank(), scope, &demands, &read.probe)?;
     while let Some(turn) = pop::next_turn(session, &places, started, limit).await? {
         if !read.parts.iter().take(CONCURRENT_READS_MAX).any(|(key, _)| *key == turn.key) {
             turn.note_delay();
         }
-        let pass = ReadPass { session, read, rank: Some(rank), turn: Some(&turn) };
+        let pass = ReadPass { session, read, precedence: Some(&precedence), turn: Some(&turn) };
         let replies = pass.run(Instant::now()).await?;
         let mut parts = read.parts.iter().zip(&replies);
         let has_used_turn =
@@ -110,7 +110,13 @@ async fn read_within(
             return Ok(frame);
         }
     }
-    Ok(StreamRead::NOTHING)
+    drop(places);
+    let pass = ReadPass { session, read, precedence: Some(&precedence), turn: None };
+    let try_again = async || {
+        let frame = read.frame(pass.run(Instant::now()).await?);
+        Ok(Some(frame).filter(|frame| *frame != StreamRead::NOTHING))
+    };
+    Ok(precedence.recheck(try_again).await?.unwrap_or(StreamRead::NOTHING))
 }
 
 impl ReadPass<'_> {
@@ -180,14 +186,14 @@ impl ReadPass<'_> {
     /// Runs one part. If the read blocks, it does not overtake the consumers that have waited longer.
     async fn execute(&self, key: &Key, command: &Command, due: Instant) -> Result<Reply, StoreError> {
         let ReadPass { session, read, .. } = *self;
-        let Some(rank) = self.rank else {
+        let Some(precedence) = self.precedence else {
             return session.execute_one(key, command.clone(), session.waits.start_by(due)).await;
         };
         let turn = self.turn.filter(|turn| turn.key == *key);
         let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
             if turn.is_none()
                 && let Some(visit) = StreamRead::without_delivery(command)
-                && pop::is_owed_to_others(session, rank, key, &read.probe, timing.start_by).await?
+                && precedence.yields(key, &read.probe, timing.start_by).await?
             {
                 return pop::execute(session, key, &visit, timing).await;
             }

@@ -9,7 +9,7 @@ use anser_resp::Frame;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep};
 
 /// The time of a request in the tests that depend on it.
@@ -111,4 +111,91 @@ fn new_consumer_leaves_an_entry_to_the_one_that_waits() {
         // Its read has created it all the same.
         assert_eq!(newcomer.run("XGROUP CREATECONSUMER s g new").await, Frame::Integer(0));
     });
+}
+
+#[test]
+fn command_that_has_yielded_to_a_stuck_client_does_not_time_out_beside_an_element() {
+    let cases = [
+        ["BLPOP urgent jobs 0", "RPUSH jobs a", "BLPOP jobs 0.1"],
+        ["BLPOP urgent jobs 0", "RPUSH jobs a", "BLMOVE jobs active LEFT LEFT 0.1"],
+        [
+            "XREADGROUP GROUP g one BLOCK 0 STREAMS urgent b c d s > > > > >",
+            "XADD s 1 f v",
+            "XREADGROUP GROUP g two BLOCK 100 STREAMS s >",
+        ],
+    ];
+    let elements = [popped("jobs", "a"), Frame::bulk("a"), delivered("s", "1-0")];
+    for ([earlier, push, later], element) in cases.into_iter().zip(elements) {
+        let is_stuck = Rc::new(Cell::new(false));
+        let shared = is_stuck.clone();
+        let fault = move |execute: &ExecuteRequest| {
+            (shared.get() && execute.key.as_bytes() == "urgent")
+                .then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+        };
+        run_with_faults(fault, async |[mut newcomer, mut stuck, ..], blocked| {
+            for stream in ["urgent", "b", "c", "d", "s"].into_iter().filter(|_| push.starts_with("XADD")) {
+                newcomer.run(&format!("XGROUP CREATE {stream} g $ MKSTREAM")).await;
+            }
+            block(&mut stuck, earlier, blocked).await;
+            is_stuck.set(true);
+            newcomer.run(push).await;
+            let started = Instant::now();
+            assert_eq!(newcomer.run(later).await, element, "{later}");
+            assert!(started.elapsed() < Duration::from_millis(400), "{later}");
+        });
+    }
+}
+
+#[test]
+fn command_that_has_timed_out_still_yields_to_a_client_that_is_only_slow() {
+    let refusals = Rc::new(Cell::new(0));
+    run_with_faults(
+        refuse_pops("urgent", refusals.clone()),
+        async |[mut newcomer, mut slow, ..], blocked| {
+            block(&mut slow, "BLPOP urgent jobs 0", blocked).await;
+            refusals.set(1);
+            newcomer.run("RPUSH jobs a").await;
+            assert_eq!(newcomer.run("BLPOP jobs 0.001").await, Frame::Null);
+            assert_eq!(slow.read().await, popped("jobs", "a"));
+        },
+    );
+}
+
+#[test]
+fn command_that_has_yielded_takes_nothing_and_claims_no_empty_key_once_its_input_has_ended() {
+    // The input ends during the wait, or during the last recheck.
+    for (latency_ms, open_ms) in [(0, 50), (400, 1200)] {
+        let refusals = Rc::new(Cell::new(0));
+        run_with_faults(
+            refuse_pops("urgent", refusals.clone()),
+            async |[mut producer, mut stuck, mut leaving, _], blocked| {
+                block(&mut stuck, "BLPOP urgent jobs 0", blocked).await;
+                refusals.set(u32::MAX);
+                producer.run("RPUSH jobs a").await;
+                producer.fake.delay.set(Duration::from_millis(latency_ms));
+                leaving.stream.write_all(b"BLPOP jobs 1\r\n").await.unwrap();
+                sleep(Duration::from_millis(open_ms)).await;
+                leaving.stream.shutdown().await.unwrap();
+                let mut output = String::new();
+                leaving.stream.read_to_string(&mut output).await.unwrap();
+                assert!(output.is_empty() || output.starts_with('-'), "{output}");
+                assert_eq!(producer.run("LLEN jobs").await, Frame::Integer(1));
+            },
+        );
+    }
+}
+
+#[test]
+fn recheck_omits_the_keys_that_were_empty() {
+    let refusals = Rc::new(Cell::new(0));
+    run_with_faults(
+        refuse_pops("urgent", refusals.clone()),
+        async |[mut producer, mut stuck, mut later, _], blocked| {
+            block(&mut stuck, "BLPOP urgent jobs 0", blocked).await;
+            refusals.set(u32::MAX);
+            producer.run("RPUSH jobs a").await;
+            block(&mut later, "BLPOP urgent jobs 1", blocked).await;
+            assert_eq!(later.read().await, popped("jobs", "a"));
+        },
+    );
 }
