@@ -8,7 +8,10 @@ use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const FAILURES: [Failure; 2] = [Failure::Unavailable { needed: 2, alive: 1 }, Failure::DiskFull];
@@ -152,6 +155,31 @@ fn commit_in_doubt_pushes_once() {
 }
 
 #[test]
+fn commit_that_stays_in_doubt_without_its_client_is_not_followed_by_single_pushes() {
+    let single_pushes = Rc::new(Cell::new(0));
+    let counted = single_pushes.clone();
+    let mut is_down = false;
+    let fault = move |execute: &ExecuteRequest| {
+        let transaction = execute.request.transaction();
+        let is_push = execute.key.as_bytes() == "list" && execute.request.adds_data() && !is_check(execute);
+        counted.update(|pushes| pushes + usize::from(is_push && transaction.is_none()));
+        if is_down {
+            let [outage, _] = FAILURES;
+            return Some(Fault::Refusal(outage));
+        }
+        is_down = matches!(transaction, Some(TransactionCommand::Commit { .. }));
+        is_down.then_some(Fault::LostReply)
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = scheduler_block(&mut client, true).await;
+        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+        drop(client);
+        sleep(Duration::from_secs(110)).await;
+        assert_eq!(single_pushes.get(), 0);
+    });
+}
+
+#[test]
 fn connection_that_is_closing_ends_the_repetitions_but_not_the_pushes() {
     let [outage, _] = FAILURES;
     run_with_service(fail_queue(outage, 10), async |[mut client, ..], service| {
@@ -213,6 +241,81 @@ fn final_transaction_that_is_refused_or_never_gets_its_locks_runs_per_key() {
             assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer), "{is_job_stored}");
         });
     }
+}
+
+#[test]
+fn trials_get_new_time_after_the_final_transaction_has_waited_for_locks() {
+    let pause = Rc::new(Cell::new(None));
+    let measured = pause.clone();
+    let mut last_lock = Instant::now();
+    let fault = move |execute: &ExecuteRequest| {
+        if is_check(execute) && measured.get().is_none() {
+            measured.set(Some(last_lock.elapsed()));
+        }
+        execute.request.transaction()?;
+        last_lock = Instant::now();
+        Some(Fault::Refusal(Failure::Overloaded))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = scheduler_block(&mut client, false).await;
+        client.exec(block).await;
+        // A trial without time would fail, and pause before its repetition.
+        assert!(pause.get().unwrap() < Duration::from_millis(250), "{pause:?}");
+    });
+}
+
+#[test]
+fn block_is_not_reported_as_aborted_if_only_its_final_transaction_has_written() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "0").then_some(Fault::Refusal(Failure::ValueTooLarge { limit: 1 }))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let reads = (0..KEYS_MAX).map(|key| request(&format!("GET {key}")));
+        let reply = client.exec(reads.chain(["DEL source", "RPUSH list a"].map(request))).await;
+        let Frame::Array(replies) = reply else { panic!("{reply:?}") };
+        assert!(replies[0].is_error() && replies[KEYS_MAX + 1] == Frame::Integer(1));
+    });
+}
+
+#[test]
+fn repeated_final_transaction_keeps_its_priority() {
+    let mut fail_queue = fail_queue(Failure::DiskFull, 10);
+    let priorities = Rc::new(RefCell::new(Vec::new()));
+    let seen = priorities.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        if let Some(TransactionCommand::Stage { claim, .. }) = execute.request.transaction() {
+            seen.borrow_mut().push(claim.age.began);
+        }
+        fail_queue(execute)
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let block = scheduler_block(&mut client, true).await;
+        client.exec(block).await;
+        // Those of the first attempt, and of all further ones.
+        priorities.borrow_mut().dedup();
+        assert_eq!(priorities.borrow().len(), 2);
+    });
+}
+
+#[test]
+fn outage_that_resembles_contention_is_not_outwaited_for_a_client_that_may_have_left() {
+    let mut began: Option<Instant> = None;
+    let fault = move |execute: &ExecuteRequest| {
+        let is_queue = execute.key.as_bytes() == "list";
+        if is_queue && is_write(execute) {
+            began.get_or_insert_with(Instant::now);
+        }
+        let is_down = is_queue && began.is_some_and(|began| began.elapsed() < Duration::from_secs(60));
+        is_down.then_some(Fault::Refusal(Failure::Overloaded))
+    };
+    run_with_faults(fault, async |[mut client, mut other, ..], _| {
+        let block = scheduler_block(&mut client, true).await;
+        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
+        // These commands would hide the end of the connection.
+        client.stream.write_all("PING\r\n".repeat(100_000).as_bytes()).await.unwrap();
+        sleep(Duration::from_secs(70)).await;
+        assert_eq!(copies(&mut other).await, [1, 1].map(Frame::Integer));
+    });
 }
 
 #[test]
