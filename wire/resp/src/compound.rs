@@ -77,6 +77,14 @@ impl Compound {
         }
     }
 
+    /// The ends of the source and of the destination, if the request moves an item between lists.
+    pub fn list_ends(&self) -> Option<[End; 2]> {
+        match *self.0 {
+            Operation::MoveItem { from, to, .. } => Some([from, to]),
+            _ => None,
+        }
+    }
+
     /// Whether the request moves one element from a collection to another.
     pub fn moves_element(&self) -> bool {
         matches!(*self.0, Operation::MoveItem { .. } | Operation::MoveMember { .. })

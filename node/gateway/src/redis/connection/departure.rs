@@ -5,7 +5,7 @@
 
 use super::RedisConnection;
 use crate::metrics::CloseReason;
-use crate::store::{StoreError, WriteTarget};
+use crate::store::{StoreError, WriteKind, WriteTarget};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -74,8 +74,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     fn abandon_writes(&self) {
         let mut writes = self.session.barrier_writes.borrow().clone();
         if let Ok(keyspace) = self.session.keyspace() {
-            let keys = self.pipeline.written_keys();
-            writes.targets.extend(keys.map(|key| WriteTarget::Key(keyspace.id, key.clone())));
+            for key in self.pipeline.written_keys() {
+                writes.add(WriteTarget::Key(keyspace.id, key.clone()), WriteKind::Other);
+            }
         }
         if self.closing.is_none() {
             self.dispatcher.collect_writes(self.socket.copy_input(SEARCHED_BYTES_MAX), &mut writes);

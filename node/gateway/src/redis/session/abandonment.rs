@@ -4,7 +4,7 @@
 //! writes may need the same.
 
 use super::Session;
-use crate::store::{Abandonment, KeyClaim, StoreError, WriteSet, WriteTarget};
+use crate::store::{Abandonment, KeyClaim, StoreError, WriteKind, WriteSet, WriteTarget};
 use anser_model::Key;
 use anser_model::ring::Permission;
 use anser_model::types::operation::{Command, Reply};
@@ -18,31 +18,40 @@ impl Session {
     /// Adds the targets that an action may write, if it runs with the `SELECT` index `database`.
     pub(crate) fn collect_writes(&self, database: u32, action: &Action, writes: &mut WriteSet) {
         let Ok(keyspace) = self.store().keyspace(database) else { return };
-        let mut add = |key: &Key| _ = writes.targets.insert(WriteTarget::Key(keyspace.id, key.clone()));
+        let mut add = |key: &Key, kind| writes.add(WriteTarget::Key(keyspace.id, key.clone()), kind);
         match action {
             Action::Key { key, command, .. } if !command.is_read() => {
-                add(key);
+                add(key, WriteKind::of(command));
                 writes.payload_bytes += command.payload_bytes();
             }
             Action::Keys { parts, .. } => {
-                written_keys(parts).for_each(add);
+                written_keys(parts).for_each(|(key, kind)| add(key, kind));
                 writes.payload_bytes +=
                     parts.iter().map(|(_, command)| command.payload_bytes()).sum::<usize>();
             }
-            Action::StreamRead(read) => written_keys(&read.parts).for_each(add),
-            Action::Pop(pop) => pop.keys.iter().for_each(add),
-            Action::Compound { compound, .. } => compound.keys().into_iter().for_each(add),
+            Action::StreamRead(read) => written_keys(&read.parts).for_each(|(key, kind)| add(key, kind)),
+            Action::Pop(pop) => pop.keys.iter().for_each(|key| add(key, WriteKind::of(&pop.command))),
+            Action::Compound { compound, .. } => match (compound.keys().as_slice(), compound.list_ends()) {
+                ([source, destination], Some([from, to])) => {
+                    add(source, WriteKind::ListPop(from));
+                    add(destination, WriteKind::ListPush(to));
+                }
+                (keys, _) => keys.iter().for_each(|key| add(key, WriteKind::Other)),
+            },
             Action::Script(ScriptAction::Eval { keys, arguments, is_read_only: false, .. }) => {
-                keys.iter().filter_map(|name| Key::new(name.clone()).ok()).for_each(|key| add(&key));
+                for key in keys.iter().filter_map(|name| Key::new(name.clone()).ok()) {
+                    add(&key, WriteKind::Other);
+                }
                 writes.payload_bytes += arguments.iter().map(|argument| argument.len()).sum::<usize>();
                 writes.is_open |= keyspace.is_linearizable;
             }
             Action::Keyspace(KeyspaceAction::Flush) if self.store().config().flush => {
-                writes.targets.insert(WriteTarget::Keyspace(keyspace.id));
+                writes.add(WriteTarget::Keyspace(keyspace.id), WriteKind::Other);
             }
             Action::Keyspace(KeyspaceAction::FlushAll) if self.store().config().flush => {
-                let all = self.store().keyspaces().unwrap_or_default();
-                writes.targets.extend(all.iter().map(|keyspace| WriteTarget::Keyspace(keyspace.id)));
+                for keyspace in self.store().keyspaces().unwrap_or_default() {
+                    writes.add(WriteTarget::Keyspace(keyspace.id), WriteKind::Other);
+                }
             }
             Action::Key { .. }
             | Action::Script(_)
@@ -61,21 +70,29 @@ impl Session {
         // A client must not hold up the writers of a keyspace in which its own writes would be refused.
         for keyspace in store.keyspaces().unwrap_or_default() {
             if !store.permission(&caller, &keyspace.name).is_ok_and(|granted| granted >= Permission::Write) {
-                writes.targets.retain(|target| target.keyspace() != keyspace.id);
+                writes.remove_keyspace(keyspace.id);
             }
         }
-        if writes.is_open || !writes.targets.is_empty() {
-            self.abandonment.replace(Some(store.abandon(writes)));
+        if !writes.is_empty() {
+            self.abandonment.replace(Some(store.abandon(&writes)));
+        }
+    }
+
+    /// Records that the running barrier has finished its writes to a key.
+    pub(crate) fn finish_writes(&self, key: &Key) {
+        let Ok(keyspace) = self.keyspace() else { return };
+        let target = WriteTarget::Key(keyspace.id, key.clone());
+        let count = self.barrier_writes.borrow_mut().finish(&target);
+        // The commands behind the barrier may write the key too.
+        if let Some(abandonment) = &*self.abandonment.borrow() {
+            abandonment.finish(&target, count);
         }
     }
 
     /// Waits, until `start_by`, for the abandoned writes to the keys of the running barrier.
     pub(crate) async fn outwait_abandoned_for_barrier(&self, start_by: Instant) -> Result<(), StoreError> {
-        self.outwait_abandoned(&self.barrier_targets(), start_by).await.map(drop)
-    }
-
-    fn barrier_targets(&self) -> Vec<WriteTarget> {
-        self.barrier_writes.borrow().targets.iter().cloned().collect()
+        let writes = self.barrier_writes.borrow().clone();
+        self.outwait_abandoned(&writes, start_by).await.map(drop)
     }
 
     /// Like [`Session::outwait_abandoned_for_barrier`]. While the client is connected, it waits beyond
@@ -91,9 +108,10 @@ impl Session {
         };
         let ends_at = Instant::now() + wait_max;
         self.store().notice_departures(ends_at).await?;
-        let targets = self.barrier_targets();
+        let writes = self.barrier_writes.borrow().clone();
         let own = self.abandonment_number();
-        let mut waiting = pin!(self.store().outwait_abandoned(&targets, own, ends_at, || self.is_patient()));
+        let is_patient = || self.is_known_connected();
+        let mut waiting = pin!(self.store().outwait_abandoned(&writes, own, ends_at, is_patient));
         if let Some(result) = waiting.as_mut().now_or_never() {
             return result.map(drop);
         }
@@ -112,21 +130,27 @@ impl Session {
     pub(crate) async fn outwait_abandoned_on(
         &self,
         key: &Key,
+        kinds: impl IntoIterator<Item = WriteKind>,
         start_by: Instant,
     ) -> Result<Instant, StoreError> {
-        self.outwait_abandoned(&[WriteTarget::Key(self.keyspace()?.id, key.clone())], start_by).await
+        let target = WriteTarget::Key(self.keyspace()?.id, key.clone());
+        let mut writes = WriteSet::default();
+        kinds.into_iter().for_each(|kind| writes.add(target.clone(), kind));
+        self.outwait_abandoned(&writes, start_by).await
     }
 
-    /// Waits, until `start_by`, for the abandoned writes to some targets. It waits longer for large ones, and
-    /// then returns a later `start_by`.
+    /// Waits, until `start_by`, for the abandoned writes that precede some writes. It waits longer for large
+    /// ones, and then returns a later `start_by`.
     pub(crate) async fn outwait_abandoned(
         &self,
-        targets: &[WriteTarget],
+        writes: &WriteSet,
         start_by: Instant,
     ) -> Result<Instant, StoreError> {
         self.store().notice_departures(start_by).await?;
         let own = self.abandonment_number();
-        let postponed = self.store().outwait_abandoned(targets, own, start_by, || self.is_patient()).await?;
+        // Without its client, a long wait would delay its later commands, and the writes that follow those.
+        let is_patient = || self.is_known_connected();
+        let postponed = self.store().outwait_abandoned(writes, own, start_by, is_patient).await?;
         // A barrier derives its time from these waits.
         if postponed > start_by {
             self.waits.restart();
@@ -142,35 +166,36 @@ impl Session {
         mut start_by: Instant,
     ) -> Result<Vec<Reply>, StoreError> {
         if self.store().may_have_abandoned_writes() && !commands.iter().all(Command::is_read) {
+            let kinds = commands.iter().filter(|command| !command.is_read()).map(WriteKind::of);
             // Boxed, so that it does not enlarge the future of every request.
-            start_by = Box::pin(self.outwait_abandoned_on(&key, start_by)).await?;
+            start_by = Box::pin(self.outwait_abandoned_on(&key, kinds, start_by)).await?;
         }
         self.execute(key, commands, start_by).await
     }
 
-    /// The written keys of a script that the running barrier has neither declared nor claimed.
-    pub(crate) fn undeclared_targets<'a>(
+    /// The writes of a script to keys that the running barrier has neither declared nor claimed.
+    pub(crate) fn undeclared_writes<'a>(
         &self,
         written: impl Iterator<Item = &'a Key>,
-    ) -> Result<Vec<WriteTarget>, StoreError> {
+    ) -> Result<WriteSet, StoreError> {
         let keyspace = self.keyspace()?.id;
-        let known = &self.barrier_writes.borrow().targets;
-        let targets = written.map(|key| WriteTarget::Key(keyspace, key.clone()));
-        Ok(targets.filter(|target| !known.contains(target)).collect())
+        let known = self.barrier_writes.borrow();
+        let is_unknown = |key: &&Key| !known.contains(&WriteTarget::Key(keyspace, Key::clone(key)));
+        Ok(WriteSet::of_keys(keyspace, written.filter(is_unknown)))
     }
 
     /// Adds such keys to those of the running barrier, if it may write them now.
-    pub(crate) fn claim_keys(&self, targets: &[WriteTarget]) -> KeyClaim {
-        let claim = self.store().claim_keys(targets, self.abandonment_number());
+    pub(crate) fn claim_keys(&self, writes: &WriteSet) -> KeyClaim {
+        let claim = self.store().claim_keys(writes, self.abandonment_number());
         if claim == KeyClaim::Granted {
-            self.barrier_writes.borrow_mut().targets.extend(targets.iter().cloned());
+            let mut known = self.barrier_writes.borrow_mut();
+            writes.unfinished_targets().for_each(|target| known.add(target.clone(), WriteKind::Other));
         }
         claim
     }
 
-    /// Whether the client is known to be connected. Otherwise a long wait would delay its own later commands,
-    /// and the writes that must follow those.
-    fn is_patient(&self) -> bool {
+    /// Whether the node would have noticed the end of the connection, and has not.
+    pub(crate) fn is_known_connected(&self) -> bool {
         !self.parted.is_cancelled() && !self.ending.is_cancelled() && !self.is_end_hidden.get()
     }
 
@@ -179,6 +204,6 @@ impl Session {
     }
 }
 
-fn written_keys(parts: &[(Key, Command)]) -> impl Iterator<Item = &Key> {
-    parts.iter().filter(|(_, command)| !command.is_read()).map(|(key, _)| key)
+fn written_keys(parts: &[(Key, Command)]) -> impl Iterator<Item = (&Key, WriteKind)> {
+    parts.iter().filter(|(_, command)| !command.is_read()).map(|(key, command)| (key, WriteKind::of(command)))
 }

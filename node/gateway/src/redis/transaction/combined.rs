@@ -15,7 +15,7 @@ use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::outcome;
 use crate::redis::session::{protected_keys, unexpected_reply};
-use crate::store::{KeyClaim, StoreError, WriteTarget};
+use crate::store::{KeyClaim, StoreError, WriteSet};
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
 use anser_evaluator::{KeyStep, PatternMatches, Workspace};
 use anser_model::Key;
@@ -49,7 +49,7 @@ enum PlanEnding {
     /// It has no effect, since it needs the listings of these patterns.
     Unlisted(Vec<Pattern>),
     /// It has no effect, since abandoned writes to some of these undeclared keys come first.
-    Preceded(Vec<WriteTarget>),
+    Preceded(WriteSet),
 }
 
 /// Commits a plan. No other command of the connection may be running on its keys.
@@ -64,8 +64,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
             PlanEnding::Complete(verdict) => return Ok(verdict),
             PlanEnding::Rehearsed(_) => return Err(unexpected_reply().into()),
             PlanEnding::Unlisted(patterns) => patterns,
-            PlanEnding::Preceded(targets) => {
-                let postponed = session.outwait_abandoned(&targets, deadline.start_by()).await?;
+            PlanEnding::Preceded(writes) => {
+                let postponed = session.outwait_abandoned(&writes, deadline.start_by()).await?;
                 if postponed > deadline.start_by() {
                     deadline.extend();
                 }
@@ -244,10 +244,10 @@ fn claim_undeclared_keys(plan: &Plan<'_>, fork: &Workspace, verdict: Verdict) ->
     if !protected.is_empty() && fork.written_keys().any(|key| protected.contains(key)) {
         return Err(protected_keys::withheld().into());
     }
-    let targets = plan.session.undeclared_targets(fork.written_keys())?;
-    match plan.session.claim_keys(&targets) {
+    let writes = plan.session.undeclared_writes(fork.written_keys())?;
+    match plan.session.claim_keys(&writes) {
         KeyClaim::Granted => Ok(PlanEnding::Complete(verdict)),
-        KeyClaim::Preceded => Ok(PlanEnding::Preceded(targets)),
+        KeyClaim::Preceded => Ok(PlanEnding::Preceded(writes)),
         KeyClaim::Overtaken => Err(StoreError::refused(Cause::Overloaded, OVERTAKEN).into()),
     }
 }

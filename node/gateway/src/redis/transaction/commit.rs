@@ -13,7 +13,7 @@ use super::revision::Obstacle;
 use super::{combined, request, revision};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::{Session, unexpected_reply};
-use crate::store::StoreError;
+use crate::store::{StoreError, WriteKind};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
 use anser_model::types::operation::Command;
@@ -83,7 +83,7 @@ pub(crate) async fn run_script_on_key(
     mut start_by: Instant,
 ) -> Frame {
     if session.store().may_have_abandoned_writes() && !call.is_read_only() {
-        start_by = match session.outwait_abandoned_on(key, start_by).await {
+        start_by = match session.outwait_abandoned_on(key, [WriteKind::Other], start_by).await {
             Ok(postponed) => postponed,
             Err(error) => return error.frame(),
         };

@@ -4,10 +4,9 @@
 
 use super::Scope;
 use crate::store::delivery::StoreDelivery;
-use crate::store::{StoreError, WriteSet, WriteTarget};
+use crate::store::{StoreError, WriteSet};
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::client::{ClientRequest, Outcome};
-use foldhash::HashSet;
 use std::cell::Cell;
 
 /// Abandons the last attempt of a write if it is dropped before the write has ended.
@@ -24,11 +23,11 @@ impl Scope {
         if !self.store.may_have_abandoned_writes() {
             return Ok(());
         }
-        let targets: Vec<_> = keys.map(|key| WriteTarget::Key(self.keyspace.id, key.clone())).collect();
+        let writes = WriteSet::of_keys(self.keyspace.id, keys);
         let start_by = self.start_by();
         // Boxed, so that they do not enlarge the future of every write.
         Box::pin(self.store.notice_departures(start_by)).await?;
-        Box::pin(self.store.outwait_abandoned(&targets, None, start_by, || false)).await.map(drop)
+        Box::pin(self.store.outwait_abandoned(&writes, None, start_by, || false)).await.map(drop)
     }
 
     /// Runs a write after the abandoned ones. If it is dropped, later writes wait for it in turn.
@@ -56,7 +55,6 @@ impl Drop for RunningWrite<'_> {
     fn drop(&mut self) {
         let Some(seq) = self.attempt.get() else { return };
         let Scope { store, keyspace, .. } = self.scope;
-        let targets = HashSet::from_iter([WriteTarget::Key(keyspace.id, self.key.clone())]);
-        store.0.exchange.abandon_call(seq, || store.abandon(WriteSet { targets, ..WriteSet::default() }));
+        store.0.exchange.abandon_call(seq, || store.abandon(&WriteSet::of_keys(keyspace.id, [self.key])));
     }
 }

@@ -98,6 +98,9 @@ impl Shares<'_> {
                 Ok(Verdict::Committed { answers, has_written }) => {
                     let has_fitted = progress.record_commit(self.session, share, &answers, has_written);
                     is_full |= !has_fitted;
+                    if let Some(key) = &share.key {
+                        self.session.finish_writes(key);
+                    }
                     if progress.advances_by_reads || progress.parts.has_written() {
                         deadline.extend();
                     }

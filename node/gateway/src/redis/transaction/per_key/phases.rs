@@ -150,7 +150,7 @@ impl<'a> Phases<'a> {
             let Err(obstacle) = self.check_additions(first).await else { break };
             // Calls that queue up during an outage fail as they do under contention.
             let is_outage = failure.is_contention() && !obstacle.is_refusal();
-            let has_client = self.deadline.is_awaited() && !self.shares.session.is_end_hidden.get();
+            let has_client = self.deadline.is_awaited() && self.shares.session.is_known_connected();
             if !(is_outage && has_client) {
                 self.withhold_removals(obstacle);
                 break;

@@ -36,7 +36,8 @@ const TRANSACTION_PAUSE: Duration = Duration::from_secs(1);
 const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 /// The longest wait for a client whose departure the gateway could not notice.
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
-/// How long an addition outwaits an outage without its client. Later writes of its block's keys wait.
+/// How long an addition outwaits an outage or a lack of room without its client. Later writes to the
+/// unwritten keys of its block wait.
 const ADDITION_GRACE: Duration = Duration::from_secs(60);
 
 /// What a plan does for its block. That decides which failures it outwaits, and for how long.
@@ -187,8 +188,8 @@ fn is_transient(failure: &Failure) -> bool {
 
 /// Whether a plan that has `waited` so long tries again after a failure.
 fn may_pass(session: &Session, role: PlanRole, failure: &Failure, waited: Duration) -> bool {
-    // The writes of a client that has left hold up the pops that would make room.
-    let waits_for_room = !session.parted.is_cancelled();
+    // Without its client, a removal holds up the pops that would make room. Most pushes do not.
+    let waits_for_room = role.is_only_addition() || !session.parted.is_cancelled();
     match failure {
         // A repeated transaction no longer commits then. Its removals could undo what the client has since
         // written through another node.

@@ -4,6 +4,7 @@ mod departures;
 mod final_transaction;
 mod pledges;
 mod rounds;
+mod workers;
 
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
@@ -12,8 +13,6 @@ use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::limits::KEY_BYTES_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
-use std::cell::Cell;
-use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -273,22 +272,26 @@ fn pushes_follow_a_removal_although_another_one_is_refused() {
 }
 
 #[test]
-fn push_on_full_disks_ends_once_its_client_has_left() {
-    let began = Rc::new(Cell::new(None));
-    let first_push = began.clone();
-    let fault = move |execute: &ExecuteRequest| {
-        let is_push = execute.key.as_bytes() == "list" && is_write(execute);
-        let since = is_push.then(|| first_push.get().unwrap_or_else(Instant::now))?;
-        first_push.set(Some(since));
-        (since.elapsed() < Duration::from_secs(10)).then_some(Fault::Refusal(Failure::DiskFull))
-    };
-    run_with_faults(fault, async |[mut client, mut other, ..], _| {
-        let is_answered = timeout(Duration::from_secs(5), client.exec(moving_block())).await.is_ok();
-        assert!(!is_answered && began.get().is_some());
-        drop(client);
-        sleep(Duration::from_secs(20)).await;
-        assert_eq!(other.run("LLEN list").await, Frame::Integer(0));
-    });
+fn push_outwaits_a_lack_of_room_for_a_minute_once_its_client_has_left() {
+    let faults: [fn() -> Fault; 2] =
+        [|| Fault::Refusal(Failure::DiskFull), || Fault::Limit(Rejection::PagedTooLarge)];
+    for (lack_of_room, (seconds, pushed)) in
+        faults.into_iter().flat_map(|fault| [(fault, (60, 1)), (fault, (70, 0))])
+    {
+        let mut began: Option<Instant> = None;
+        let fault = move |execute: &ExecuteRequest| {
+            let is_full = execute.key.as_bytes() == "list"
+                && is_write(execute)
+                && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(seconds);
+            is_full.then(lack_of_room)
+        };
+        run_with_faults(fault, async |[mut client, mut other, ..], _| {
+            assert!(timeout(Duration::from_secs(5), client.exec(moving_block())).await.is_err());
+            drop(client);
+            sleep(Duration::from_secs(80)).await;
+            assert_eq!(other.run("LLEN list").await, Frame::Integer(pushed), "{seconds}");
+        });
+    }
 }
 
 /// The ends of blocks that remove a job from the key `source`, although they may also add to that key.

@@ -94,9 +94,9 @@ fn overwrites_and_their_pushes_outwait_an_outage_without_the_client() {
 #[test]
 fn later_writes_outwait_a_large_block_whose_client_has_left() {
     let cases = [
-        ("SET 0 worker", "GET 0", Frame::bulk("worker")),
-        ("LMOVE list taken LEFT LEFT", "LLEN taken", Frame::Integer(1)),
-        ("BLMOVE list taken LEFT LEFT 0", "LLEN taken", Frame::Integer(1)),
+        ("SET 1000 worker", "GET 1000", Frame::bulk("worker")),
+        ("LMOVE list taken RIGHT LEFT", "LLEN taken", Frame::Integer(1)),
+        ("BLMOVE list taken RIGHT LEFT 0", "LLEN taken", Frame::Integer(1)),
     ];
     for (write, read, expected) in cases {
         run_with_faults(outage("500", 40, FAULTS[0]), async |[mut client, mut worker, ..], _| {
@@ -131,12 +131,12 @@ fn write_whose_own_client_may_have_left_stops_waiting_for_a_large_block() {
             assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
             drop(client);
             sleep(Duration::from_secs(1)).await;
-            let input = format!("SET 0 worker\r\n{}", "PING\r\n".repeat(further_commands));
+            let input = format!("SET 1000 worker\r\n{}", "PING\r\n".repeat(further_commands));
             worker.stream.write_all(input.as_bytes()).await.unwrap();
             sleep(Duration::from_secs(5)).await;
             drop(worker);
             sleep(Duration::from_secs(60)).await;
-            assert_eq!(other.run("GET 0").await, Frame::bulk("moved"), "{further_commands}");
+            assert_eq!(other.run("GET 1000").await, Frame::bulk("moved"), "{further_commands}");
         });
     }
 }
