@@ -175,3 +175,17 @@ impl Authenticator {
         }
     }
 }
+
+#[cfg(test)]
+impl Caller {
+    /// A client with a password, and the function that removes that password.
+    pub(crate) async fn with_password() -> (Caller, impl AsyncFnOnce()) {
+        let mut file = PasswordFile::default();
+        let hash = PasswordHash::derive(b"password", [1; 16], 1000.try_into().unwrap());
+        file.set(DEFAULT_NAME, hash);
+        let passwords = Passwords::new(&file, b"secret");
+        let account = passwords.verify(DEFAULT_NAME, b"password").await.unwrap();
+        let caller = Caller(Arc::new(Proof::Password(DEFAULT_NAME.to_owned(), account)));
+        (caller, async move || passwords.reload(&PasswordFile::default()).await)
+    }
+}

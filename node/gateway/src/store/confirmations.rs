@@ -179,6 +179,7 @@ impl Store {
         // The replies that it confirms may be so large that a round outlasts the usual timeout.
         let timeout = Some(self.config().request_timeout * SLOW_REPLY_TIMEOUTS);
         let delivery = StoreDelivery { is_write: true, timeout, ..unadmitted };
+        delivery.is_settling.set(true);
         let result = self.run(delivery, request).await;
         if result.is_err_and(|error| !error.is_of_caller()) {
             self.0.confirmations.queue.borrow_mut().put_back(due, self.tick());

@@ -6,6 +6,7 @@ use anser_model::types::operation::Command;
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::Tick;
 use anser_proto::drivers::retry::{Attempt, OpError, RetryDriver, RetryKind};
+use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -40,6 +41,9 @@ pub(super) struct StoreDelivery<'a> {
     pub kept_by: Option<&'a Key>,
     /// Whether the request is a step of a transaction that only moves data between keys.
     pub is_move: bool,
+    /// Whether it only settles a request that was authorized. It then outlasts the password or certificate,
+    /// since the other clients of its batch may depend on it.
+    pub is_settling: Cell<bool>,
     /// The result of a first attempt that was [sent at once](super::first_attempt).
     pub failed: Option<Box<(RequestStart, Attempt)>>,
 }
@@ -78,6 +82,7 @@ impl<'a> StoreDelivery<'a> {
             persistence: None,
             kept_by: None,
             is_move: false,
+            is_settling: Cell::new(false),
             failed: None,
         }
     }

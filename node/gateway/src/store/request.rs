@@ -65,6 +65,9 @@ impl Store {
                 }
                 RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
+                    if retry && driver.awaits_kept_reply() {
+                        delivery.is_settling.set(true);
+                    }
                     let mut next = || driver.extended(request(rid, issued, retry));
                     let attempt = match first_failure.take() {
                         Some(failure) => Ok(failure),
@@ -205,7 +208,9 @@ impl Store {
     ) -> Result<Envelope, StoreError> {
         let StoreDelivery { caller, keyspace, is_write, .. } = *delivery;
         let envelope = self.0.exchange.envelope(Role::Coordinator, deadline, Body::Client(request));
-        self.check_login(caller)?;
+        if !delivery.is_settling.get() {
+            self.check_login(caller)?;
+        }
         let catalogue = self.catalogue();
         let record = catalogue.record()?;
         if let Err(denial) = access::authorize_locally(Sender::Client(caller.name()), &envelope, Some(record))

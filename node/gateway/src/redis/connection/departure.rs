@@ -41,7 +41,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.pipeline.is_idle() && (self.closing.is_some() || !self.has_further_commands());
         if has_finished {
             self.session.abandonment.take();
-        } else if self.departure == Departure::Unnoticed && self.session.is_logged_in() {
+        } else if self.departure == Departure::Unnoticed && self.session.caller().is_ok() {
             self.departure = Departure::Noticed;
             self.abandon_writes();
         }

@@ -70,6 +70,31 @@ fn reply_in_doubt_is_asked_for_through_an_outage_of_an_hour() {
 }
 
 #[test]
+fn request_in_doubt_is_settled_although_its_password_is_removed() {
+    run(async |store, _, fake, answer| {
+        let (caller, remove_password) = Caller::with_password().await;
+        answer.set(|| None);
+        let outage = async {
+            sleep(Duration::from_secs(1)).await;
+            remove_password().await;
+            sleep(Duration::from_secs(10)).await;
+            answer.set(done);
+        };
+        let (result, ()) = tokio::join!(wait_for(store, &caller, TAKE, HOUR), outage);
+        result.unwrap();
+        let sent = attempts(fake).len();
+        assert_eq!(wait_for(store, &caller, TAKE, HOUR).await.err(), Some(StoreError::LoginExpired));
+        // Only the confirmation follows.
+        sleep(Duration::from_secs(5)).await;
+        let attempts = attempts(fake);
+        assert!(
+            matches!(&attempts[sent..], [confirmation] if confirmation.commands.is_empty()),
+            "{attempts:?}"
+        );
+    });
+}
+
+#[test]
 fn reply_arrives_although_each_round_takes_many_timeouts() {
     run(async |store, caller, fake, _| {
         fake.delay.set(Duration::from_secs(40));
