@@ -189,6 +189,9 @@ impl ReadPass<'_> {
         let Some(precedence) = self.precedence else {
             return session.execute_one(key, command.clone(), session.waits.start_by(due)).await;
         };
+        if precedence.omits(key) {
+            return Ok(Reply::Nil);
+        }
         let turn = self.turn.filter(|turn| turn.key == *key);
         let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
             if turn.is_none()

@@ -46,6 +46,11 @@ impl<'a> Precedence<'a> {
         self.rank
     }
 
+    /// Whether a recheck is running, for which the key has been seen empty already.
+    pub(crate) fn omits(&self, key: &Key) -> bool {
+        self.ended_at.get().is_some() && !self.rechecked.borrow().contains(key)
+    }
+
     /// Whether the command must leave a key alone, as it does if earlier clients wait for all its elements.
     /// Any surplus is free, or every pop of a long list would have to pass through the queue.
     pub(crate) async fn yields(
@@ -55,15 +60,14 @@ impl<'a> Precedence<'a> {
         start_by: Instant,
     ) -> Result<bool, StoreError> {
         let Precedence { session, rank, .. } = *self;
-        let ended_at = self.ended_at.get();
-        if ended_at.is_some() && !self.rechecked.borrow().contains(key) {
+        if self.omits(key) {
             return Ok(true);
         }
         let keyspace = session.keyspace()?.id;
         let are_waiting = |clients| session.service.blocked.has_earlier(rank, keyspace, key, probe, clients);
-        let must_leave = |elements| match ended_at {
+        let must_leave = |elements| match self.ended_at.get() {
             // Nobody would receive the element. Only the first attempt serves a half-closed connection.
-            Some(_) if session.ending.is_cancelled() => true,
+            Some(_) if session.parted.is_cancelled() => true,
             Some(ended_at) if ended_at.elapsed() >= LATE_YIELD_MAX => false,
             _ => are_waiting(elements),
         };
@@ -94,7 +98,7 @@ impl<'a> Precedence<'a> {
             if taken.is_some() || self.yielded.borrow().is_empty() {
                 return Ok(taken);
             }
-            if self.session.ending.run_until_cancelled(sleep(RECHECK_PAUSE)).await.is_none() {
+            if self.session.parted.run_until_cancelled(sleep(RECHECK_PAUSE)).await.is_none() {
                 return Err(StoreError::WaitedTooLong);
             }
         }

@@ -1,7 +1,7 @@
 //! The client that has waited longest gets the first element, also if its pop is slower than a later one.
 
 use super::streams::delivered;
-use super::threads::{Fault, block, popped, run, run_with_faults};
+use super::threads::{Fault, block, popped, run, run_with_faults, run_with_service};
 use anser_model::types::operation::Command;
 use anser_proto::client::Failure;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -186,16 +186,53 @@ fn command_that_has_yielded_takes_nothing_and_claims_no_empty_key_once_its_input
 }
 
 #[test]
-fn recheck_omits_the_keys_that_were_empty() {
+fn command_that_has_yielded_gets_its_element_when_the_node_stops() {
     let refusals = Rc::new(Cell::new(0));
-    run_with_faults(
+    run_with_service(
         refuse_pops("urgent", refusals.clone()),
-        async |[mut producer, mut stuck, mut later, _], blocked| {
-            block(&mut stuck, "BLPOP urgent jobs 0", blocked).await;
+        async |[mut producer, mut stuck, mut later, _], service| {
+            block(&mut stuck, "BLPOP urgent jobs 0", &service.blocked).await;
             refusals.set(u32::MAX);
             producer.run("RPUSH jobs a").await;
-            block(&mut later, "BLPOP urgent jobs 1", blocked).await;
+            block(&mut later, "BLPOP jobs 0", &service.blocked).await;
+            service.clients.stop();
             assert_eq!(later.read().await, popped("jobs", "a"));
         },
     );
+}
+
+#[test]
+fn recheck_omits_the_keys_that_were_empty() {
+    let cases = [
+        ["BLPOP urgent jobs 0", "RPUSH jobs a", "BLPOP other jobs 0.2"],
+        [
+            "XREADGROUP GROUP g one BLOCK 0 STREAMS urgent b c d s > > > > >",
+            "XADD s 1 f v",
+            "XREADGROUP GROUP g two BLOCK 200 STREAMS other s > >",
+        ],
+    ];
+    for ([earlier, push, line], element) in
+        cases.into_iter().zip([popped("jobs", "a"), delivered("s", "1-0")])
+    {
+        let unavailable = Rc::new(Cell::new([""; 2]));
+        let shared = unavailable.clone();
+        let fault = move |execute: &ExecuteRequest| {
+            let is_down = shared.get().iter().any(|key| execute.key.as_bytes() == key);
+            is_down.then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+        };
+        run_with_faults(fault, async |[mut producer, mut stuck, mut later, _], blocked| {
+            for stream in ["urgent", "other", "b", "c", "d", "s"].iter().filter(|_| push.starts_with("XADD"))
+            {
+                producer.run(&format!("XGROUP CREATE {stream} g $ MKSTREAM")).await;
+            }
+            block(&mut stuck, earlier, blocked).await;
+            unavailable.set(["urgent", ""]);
+            producer.run(push).await;
+            block(&mut later, line, blocked).await;
+            unavailable.set(["urgent", "other"]);
+            let started = Instant::now();
+            assert_eq!(later.read().await, element, "{line}");
+            assert!(started.elapsed() < Duration::from_secs(1), "{line}");
+        });
+    }
 }
