@@ -88,7 +88,11 @@ async fn transact(
 ) -> Result<Frame, StoreError> {
     let Persistence { until, abandoned, .. } = timing.persistence;
     // A transaction derives its persistence from its latest start.
-    let start_by = timing.start_by.max(until - PERSISTENCE);
+    let mut start_by = timing.start_by.max(until - PERSISTENCE);
+    // A client may have left while this one was blocked. Its delete must not erase the moved item.
+    if abandoned.is_some() && session.store().may_have_abandoned_writes() {
+        start_by = Box::pin(session.outwait_abandoned_for_move(&compound, start_by)).await?;
+    }
     let moved = transaction::run_compound(session, compound, start_by);
     if abandoned.is_none() {
         return moved.await;

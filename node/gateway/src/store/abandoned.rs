@@ -101,14 +101,15 @@ impl Store {
         let next_large = || lock(table).large_before(writes, position);
         let patient_until = Instant::now() + LARGE_WAIT_MAX;
         let mut postponed = start_by;
-        while is_patient()
-            && let Some(released) = next_large()
-        {
-            let wait = timeout(CLIENT_CHECK_INTERVAL, released.cancelled());
-            let _is_released = self.wait_to_start(patient_until, wait).await?;
-            postponed = start_by.max(Instant::now() + self.config().wait_max);
-        }
         loop {
+            if is_patient()
+                && let Some(released) = next_large()
+            {
+                let wait = timeout(CLIENT_CHECK_INTERVAL, released.cancelled());
+                let _is_released = self.wait_to_start(patient_until, wait).await?;
+                postponed = start_by.max(Instant::now() + self.config().wait_max);
+                continue;
+            }
             // A late pop must not take a job for a client that has left meanwhile.
             let start_by = if is_patient() { postponed } else { start_by };
             let Some(released) = lock(table).start_writes(writes, position) else { return Ok(start_by) };
@@ -142,6 +143,11 @@ impl Abandonment {
     /// The client's place among those that have left.
     pub(crate) fn number(&self) -> u64 {
         self.number
+    }
+
+    /// Records that its writes have turned out to be large.
+    pub(crate) fn mark_large(&self) {
+        lock(&self.all.table).mark_large(self.number);
     }
 
     /// Records that `count` of its writes to a target have finished. After the last, no write waits there.

@@ -8,7 +8,7 @@ use crate::store::{Abandonment, KeyClaim, StoreError, WriteKind, WriteSet, Write
 use anser_model::Key;
 use anser_model::ring::Permission;
 use anser_model::types::operation::{Command, Reply};
-use anser_resp::{Action, KeyspaceAction, ScriptAction};
+use anser_resp::{Action, Compound, KeyspaceAction, ScriptAction};
 use futures_util::FutureExt;
 use std::pin::pin;
 use std::time::Duration;
@@ -78,7 +78,16 @@ impl Session {
         }
     }
 
-    /// Records that the running barrier has finished its writes to a key.
+    /// Records that the running barrier is a block that is too large for a transaction. The stored values may
+    /// be the reason, which its commands do not show.
+    pub(crate) fn note_oversized_block(&self) {
+        self.barrier_writes.borrow_mut().is_oversized = true;
+        if let Some(abandonment) = &*self.abandonment.borrow() {
+            abandonment.mark_large();
+        }
+    }
+
+    /// Records that the running barrier will not write a key any more.
     pub(crate) fn finish_writes(&self, key: &Key) {
         let Ok(keyspace) = self.keyspace() else { return };
         let target = WriteTarget::Key(keyspace.id, key.clone());
@@ -147,6 +156,25 @@ impl Session {
         start_by: Instant,
     ) -> Result<Instant, StoreError> {
         self.store().notice_departures(start_by).await?;
+        self.outwait_noticed(writes, start_by).await
+    }
+
+    /// Like [`Session::outwait_abandoned`], for the destination of a blocking move that has its turn. It does
+    /// not wait for other threads to notice departures, since that would reorder the turns.
+    pub(crate) async fn outwait_abandoned_for_move(
+        &self,
+        compound: &Compound,
+        start_by: Instant,
+    ) -> Result<Instant, StoreError> {
+        let mut writes = WriteSet::default();
+        if let ([_, destination], Some([_, end])) = (compound.keys().as_slice(), compound.list_ends()) {
+            let target = WriteTarget::Key(self.keyspace()?.id, Key::clone(destination));
+            writes.add(target, WriteKind::ListPush(end));
+        }
+        self.outwait_noticed(&writes, start_by).await
+    }
+
+    async fn outwait_noticed(&self, writes: &WriteSet, start_by: Instant) -> Result<Instant, StoreError> {
         let own = self.abandonment_number();
         // Without its client, a long wait would delay its later commands, and the writes that follow those.
         let is_patient = || self.is_known_connected();

@@ -203,6 +203,9 @@ impl<'a> Shares<'a> {
         progress: &mut Progress,
         start_by: Instant,
     ) -> Result<Vec<Frame>, Frame> {
+        if order == WriteOrder::QueuesLast {
+            self.session.note_oversized_block();
+        }
         let answers = Phases::new(self, order, progress, start_by).commit().await;
         self.session.client.set_pledged(false);
         let mut answers = answers?;

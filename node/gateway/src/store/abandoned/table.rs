@@ -36,27 +36,25 @@ struct Entry {
 /// The unfinished writes of one entry to one target. Dropping it wakes the writes that wait for them.
 struct Hold {
     writes: TargetWrites,
-    is_large: bool,
     /// Created for the first write that waits.
     released: OnceLock<CancellationToken>,
 }
 
 impl Hold {
-    /// Small writes end soon, so even a write that commutes with them keeps its order.
-    fn delays(&self, later: WriteKind) -> bool {
-        !(self.is_large && later.commutes_with(self.writes.kind))
-    }
-
     fn released(&self) -> CancellationToken {
         self.released.get_or_init(CancellationToken::new).clone()
+    }
+
+    fn wake(&mut self) {
+        if let Some(released) = self.released.take() {
+            released.cancel();
+        }
     }
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        if let Some(released) = self.released.get() {
-            released.cancel();
-        }
+        self.wake();
     }
 }
 
@@ -85,14 +83,24 @@ impl EntryTable {
     /// Adds writes to an entry.
     pub(super) fn extend(&mut self, number: u64, added: &WriteSet) {
         let Some(entry) = self.entries.get_mut(&number) else { return };
-        let is_large = self.large.contains(&number);
         for (target, writes) in added.unfinished() {
             let holds = self.holds.entry(target.clone()).or_default();
             if let Some(hold) = holds.get_mut(&number) {
                 hold.writes.merge(writes);
             } else {
-                holds.insert(number, Hold { writes, is_large, released: OnceLock::new() });
+                holds.insert(number, Hold { writes, released: OnceLock::new() });
                 entry.targets.push(target.clone());
+            }
+        }
+    }
+
+    /// Wakes the writes that wait for the entry, since they may now pass it, or wait longer.
+    pub(super) fn mark_large(&mut self, number: u64) {
+        let Some(entry) = self.entries.get(&number) else { return };
+        self.large.insert(number);
+        for target in &entry.targets {
+            if let Some(hold) = self.holds.get_mut(target).and_then(|holds| holds.get_mut(&number)) {
+                hold.wake();
             }
         }
     }
@@ -146,9 +154,9 @@ impl EntryTable {
     /// The release of a large entry's hold before `position` for which some writes must wait.
     pub(super) fn large_before(&self, writes: &WriteSet, position: u64) -> Option<CancellationToken> {
         let hold = self.large.range(..position).find_map(|number| {
-            writes
-                .unfinished()
-                .find_map(|(target, later)| self.hold(*number, target).filter(|hold| hold.delays(later.kind)))
+            writes.unfinished().find_map(|(target, later)| {
+                self.hold(*number, target).filter(|hold| self.delays(*number, hold, later.kind))
+            })
         });
         hold.map(Hold::released)
     }
@@ -157,12 +165,17 @@ impl EntryTable {
         self.holds.get(target)?.get(&number)
     }
 
+    /// Small writes end soon, so even a write that commutes with them keeps its order.
+    fn delays(&self, number: u64, hold: &Hold, later: WriteKind) -> bool {
+        !(self.large.contains(&number) && later.commutes_with(hold.writes.kind))
+    }
+
     /// A hold before `position` that delays a write to a target.
     fn hold_before(&self, target: &WriteTarget, kind: WriteKind, position: u64) -> Option<&Hold> {
         // The last one usually ends last.
         let last_of = |other: &WriteTarget| {
             let earlier = self.holds.get(other)?.range(..position);
-            earlier.rev().map(|(_, hold)| hold).find(|hold| hold.delays(kind))
+            earlier.rev().find(|(number, hold)| self.delays(**number, hold, kind)).map(|(_, hold)| hold)
         };
         match target {
             WriteTarget::Key(keyspace, _) => {

@@ -40,6 +40,8 @@ pub(crate) struct WriteSet {
     pub is_open: bool,
     /// The data in the commands, as far as it is known.
     pub payload_bytes: usize,
+    /// Whether a block has turned out to be too large for a transaction.
+    pub is_oversized: bool,
 }
 
 /// The writes to one target.
@@ -151,6 +153,6 @@ impl WriteSet {
 
     /// The finished writes count too, since the last key of a large block may have most of its work.
     pub(super) fn is_large(&self) -> bool {
-        self.targets.len() > SMALL_KEYS_MAX || self.payload_bytes > SMALL_BYTES_MAX
+        self.is_oversized || self.targets.len() > SMALL_KEYS_MAX || self.payload_bytes > SMALL_BYTES_MAX
     }
 }

@@ -66,6 +66,9 @@ impl<'a> Phases<'a> {
             if may_prepare && Box::pin(self.prepare(phase)).await.is_break() {
                 break;
             }
+            if self.is_pledged(phase) {
+                self.release_refused_keys();
+            }
             let has_stopped = self.run(phase).await?.is_break();
             if self.conclude(phase, has_stopped).is_break() {
                 break;
@@ -192,6 +195,17 @@ impl<'a> Phases<'a> {
     fn withhold_removals(&mut self, failure: Failure) {
         for (_, place) in pending(self.shares, &self.phases, &mut self.answers, WritePhase::only_removes) {
             *place = Some(Err(self.progress.record_failure(failure.clone(), FailureKind::Refusal)));
+        }
+    }
+
+    /// Lets later writes use the keys that have failed without effect, while the additions may still wait.
+    fn release_refused_keys(&self) {
+        for (share, answers) in self.shares.shares.iter().zip(&self.answers) {
+            if let (Some(key), Some(Err(error))) = (&share.key, answers)
+                && !error.is_unknown()
+            {
+                self.shares.session.finish_writes(key);
+            }
         }
     }
 

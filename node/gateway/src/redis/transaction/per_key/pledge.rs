@@ -188,7 +188,7 @@ fn is_transient(failure: &Failure) -> bool {
 
 /// Whether a plan that has `waited` so long tries again after a failure.
 fn may_pass(session: &Session, role: PlanRole, failure: &Failure, waited: Duration) -> bool {
-    // Without its client, a removal holds up the pops that would make room. Most pushes do not.
+    // Without its client, a plan may hold up the pops that would make room. Only an addition is worth that.
     let waits_for_room = role.is_only_addition() || !session.parted.is_cancelled();
     match failure {
         // A repeated transaction no longer commits then. Its removals could undo what the client has since

@@ -163,6 +163,22 @@ fn abandoned_delete_does_not_destroy_the_item_of_a_later_blocking_move() {
 }
 
 #[test]
+fn abandoned_delete_does_not_destroy_the_item_of_a_move_that_was_blocked_already() {
+    run_stalled(false, async |[mut leaving, mut worker, mut producer, _], stall| {
+        worker.stream.write_all(b"BLMOVE jobs active LEFT LEFT 0\n").await.unwrap();
+        sleep(Duration::from_millis(10)).await;
+        stall.abandon(&mut leaving, "INCR count\nPING\nDEL active\n").await;
+        producer.run("RPUSH jobs a").await;
+        // The watch needs some time to wake the worker.
+        sleep(Duration::from_millis(500)).await;
+        stall.is_over.set(true);
+        assert_eq!(worker.read().await, Frame::bulk("a"));
+        remaining_output(&mut leaving).await;
+        assert_eq!(worker.run("LLEN active").await, Frame::Integer(1));
+    });
+}
+
+#[test]
 fn blocking_pop_of_a_client_that_has_closed_its_sending_side_is_served_after_an_abandoned_push() {
     run_stalled(false, async |[mut leaving, mut worker, ..], stall| {
         stall.abandon(&mut leaving, "MULTI\nINCR count\nRPUSH jobs a\nEXEC\n").await;

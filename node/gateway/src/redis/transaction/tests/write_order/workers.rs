@@ -2,7 +2,7 @@
 
 use super::super::threads::{Fault, run_with_faults};
 use super::super::{Client, Request, request};
-use super::is_pledged;
+use super::{is_pledged, is_write};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -122,4 +122,44 @@ fn only_a_write_that_commutes_with_the_block_goes_ahead_of_it() {
             assert_eq!(has_waited(&mut worker, later).await, must_wait, "{abandoned}, {later}");
         });
     }
+}
+
+#[test]
+fn block_that_only_its_stored_values_make_too_large_counts_as_large() {
+    // The client leaves before the block knows that, or afterwards.
+    for (latency_ms, patience_ms) in [(100, 50), (0, 2000)] {
+        run_stalled(async |[producer, mut worker, mut other, _]| {
+            worker.run("SET slow queued").await;
+            let mut block = vec![request("SET slow moved"), request("RPUSH list a")];
+            for key in 0..7 {
+                worker.run(&format!("SETRANGE {key} 9999999 x")).await;
+                block.push(request(&format!("APPEND {key} x")));
+            }
+            producer.fake.delay.set(Duration::from_millis(latency_ms));
+            abandon(producer, block, "", Duration::from_millis(patience_ms)).await;
+            let waits = tokio::join!(
+                has_waited(&mut worker, "LPOP list"),
+                has_waited(&mut other, "SET slow started")
+            );
+            assert_eq!(waits, (false, true));
+        });
+    }
+}
+
+#[test]
+fn key_whose_removal_is_withheld_is_released_while_the_push_waits() {
+    let mut began: Option<Instant> = None;
+    let fault = move |execute: &ExecuteRequest| {
+        let is_full = execute.key.as_bytes() == "list"
+            && is_write(execute)
+            && began.get_or_insert_with(Instant::now).elapsed() < STALL;
+        is_full.then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut producer, mut worker, ..], _| {
+        let mut block = resent_block(&mut producer).await;
+        block.push(request("ZREM scheduled a"));
+        abandon(producer, block, "", Duration::from_secs(2)).await;
+        assert!(!has_waited(&mut worker, "ZPOPMIN scheduled").await);
+        assert!(has_waited(&mut worker, "DEL list").await);
+    });
 }
