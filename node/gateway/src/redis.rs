@@ -20,6 +20,7 @@ pub mod keyspace;
 mod listener;
 mod outcome;
 mod pop;
+mod precedence;
 mod retry_codes;
 mod sentinel_listener;
 mod session;

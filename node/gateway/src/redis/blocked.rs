@@ -17,12 +17,10 @@
 
 mod order;
 mod places;
-mod precedence;
 pub(super) mod turn;
 mod watch;
 
 pub(super) use order::PopKind;
-pub(super) use precedence::Precedence;
 
 use crate::auth::Caller;
 use crate::cause::Cause;

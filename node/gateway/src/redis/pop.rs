@@ -4,7 +4,8 @@
 //! command answers nil only after it has seen each of its keys empty (I-267).
 
 use crate::redis::blocked::turn::HeldTurn;
-use crate::redis::blocked::{OUTAGE_MAX, Places, PopKind, Precedence, QueueDemand};
+use crate::redis::blocked::{OUTAGE_MAX, Places, PopKind, QueueDemand};
+use crate::redis::precedence::Precedence;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -91,7 +92,8 @@ async fn transact(
     let mut start_by = timing.start_by.max(until - PERSISTENCE);
     // A client may have left while this one was blocked. Its delete must not erase the moved item.
     if abandoned.is_some() && session.store().may_have_abandoned_writes() {
-        start_by = Box::pin(session.outwait_abandoned_for_move(&compound, start_by)).await?;
+        let waiting = session.outwait_abandoned_for_move(&compound, start_by);
+        start_by = Box::pin(session.unless_client_has_left(timing.start_by, waiting)).await?;
     }
     let moved = transaction::run_compound(session, compound, start_by);
     if abandoned.is_none() {

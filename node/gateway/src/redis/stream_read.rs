@@ -6,9 +6,10 @@
 
 use crate::cause::Cause;
 use crate::redis::blocked::turn::HeldTurn;
-use crate::redis::blocked::{PopKind, Precedence, QueueDemand};
+use crate::redis::blocked::{PopKind, QueueDemand};
 use crate::redis::outcome::REPLY_BYTES_MAX;
 use crate::redis::pop::{self, AttemptTiming};
+use crate::redis::precedence::Precedence;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{Scope, StoreError};
 use anser_model::Key;

@@ -98,21 +98,26 @@ impl Store {
         let table = &self.node_wide().abandoned.table;
         // A fixed position bounds the entries to outwait.
         let position = own.unwrap_or_else(|| lock(table).next_number());
-        let next_large = || lock(table).large_before(writes, position);
         let patient_until = Instant::now() + LARGE_WAIT_MAX;
         let mut postponed = start_by;
         loop {
-            if is_patient()
-                && let Some(released) = next_large()
-            {
+            let is_patient = is_patient();
+            // Under one lock, since an entry may become large in between.
+            let (large, any) = {
+                let mut table = lock(table);
+                let large = table.large_before(writes, position).filter(|_| is_patient);
+                let any = if large.is_none() { table.start_writes(writes, position) } else { None };
+                (large, any)
+            };
+            if let Some(released) = large {
                 let wait = timeout(CLIENT_CHECK_INTERVAL, released.cancelled());
                 let _is_released = self.wait_to_start(patient_until, wait).await?;
                 postponed = start_by.max(Instant::now() + self.config().wait_max);
                 continue;
             }
             // A late pop must not take a job for a client that has left meanwhile.
-            let start_by = if is_patient() { postponed } else { start_by };
-            let Some(released) = lock(table).start_writes(writes, position) else { return Ok(start_by) };
+            let start_by = if is_patient { postponed } else { start_by };
+            let Some(released) = any else { return Ok(start_by) };
             self.wait_to_start(start_by, released.cancelled()).await?;
         }
     }

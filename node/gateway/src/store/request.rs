@@ -65,9 +65,8 @@ impl Store {
                 }
                 RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
-                    if retry && driver.awaits_kept_reply() {
-                        delivery.is_settling.set(true);
-                    }
+                    let is_settling = retry && driver.awaits_kept_reply();
+                    delivery.is_settling.update(|was_settling| was_settling || is_settling);
                     let mut next = || driver.extended(request(rid, issued, retry));
                     let attempt = match first_failure.take() {
                         Some(failure) => Ok(failure),

@@ -111,10 +111,6 @@ impl Session {
         start_by: Instant,
         wait_max: Duration,
     ) -> Result<(), StoreError> {
-        let client_has_left = async {
-            self.ending.cancelled().await;
-            sleep_until(start_by).await;
-        };
         let ends_at = Instant::now() + wait_max;
         self.store().notice_departures(ends_at).await?;
         let writes = self.barrier_writes.borrow().clone();
@@ -124,15 +120,28 @@ impl Session {
         if let Some(result) = waiting.as_mut().now_or_never() {
             return result.map(drop);
         }
-        tokio::select! {
-            biased;
-            () = client_has_left => return Err(StoreError::WaitedTooLong),
-            result = waiting => result?,
-        };
+        self.unless_client_has_left(start_by, waiting).await?;
         if !self.ending.is_cancelled() {
             self.waits.restart();
         }
         Ok(())
+    }
+
+    /// Limits a long wait to `start_by` once the client has left, since later writes then wait behind it.
+    pub(crate) async fn unless_client_has_left<T>(
+        &self,
+        start_by: Instant,
+        wait: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let client_has_left = async {
+            self.ending.cancelled().await;
+            sleep_until(start_by).await;
+        };
+        tokio::select! {
+            biased;
+            () = client_has_left => Err(StoreError::WaitedTooLong),
+            result = wait => result,
+        }
     }
 
     /// Like [`Session::outwait_abandoned`], for one key.

@@ -163,3 +163,18 @@ fn key_whose_removal_is_withheld_is_released_while_the_push_waits() {
         assert!(has_waited(&mut worker, "DEL list").await);
     });
 }
+
+#[test]
+fn woken_move_whose_client_leaves_does_not_hold_up_the_producers_of_its_source() {
+    run_stalled(async |[mut producer, mut worker, mut other, _]| {
+        worker.stream.write_all(b"BLMOVE jobs list LEFT RIGHT 0\r\n").await.unwrap();
+        let block = resent_block(&mut producer).await;
+        abandon(producer, block, "", Duration::from_secs(2)).await;
+        other.run("RPUSH jobs a").await;
+        // The watch needs some time to wake the worker.
+        sleep(Duration::from_millis(500)).await;
+        drop(worker);
+        sleep(Duration::from_millis(10)).await;
+        assert_eq!(other.run("RPUSH jobs b").await, Frame::Integer(2));
+    });
+}

@@ -3,7 +3,7 @@
 //! Invariant (I-267): it answers nil only after it has seen each of its keys empty. The earlier clients may
 //! be stuck, or may leave without their elements.
 
-use super::ArrivalRank;
+use crate::redis::blocked::ArrivalRank;
 use crate::redis::session::Session;
 use crate::store::StoreError;
 use anser_model::Key;
