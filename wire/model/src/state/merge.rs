@@ -115,7 +115,10 @@ impl KeyState {
                 changed = true;
             }
         }
-        self.live.push((rid, mine));
+        // The chosen content may have the earlier timestamp.
+        if !self.is_below_watermark(&rid, &mine) {
+            self.live.push((rid, mine));
+        }
         changed
     }
 

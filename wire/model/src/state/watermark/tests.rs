@@ -119,3 +119,22 @@ fn live_version_below_the_watermark_is_rejected() {
     state.watermark = Some(super::Stamp { issued: Hlc::from_ms(2), rid: RequestId { writer: 7, seq: 2 } });
     assert_eq!(KeyState::decode(&state.encode()), Err(BadState::Malformed));
 }
+
+#[test]
+fn copy_with_an_earlier_timestamp_leaves_no_version_below_the_watermark() {
+    // One request has reached two gateways, before and after a blind write. Its later copy has expired.
+    let copy = |issued_ms| Write {
+        issued: Hlc::from_ms(issued_ms),
+        expires: Some(8),
+        ..write(1, Supersedes::Nothing)
+    };
+    let mut early = KeyState::default();
+    early.mint(actor(1), 1, &copy(3)).unwrap();
+    let mut late = KeyState::default();
+    late.mint(actor(2), 1, &Write { expires: Some(8), ..write(5, Supersedes::Older) }).unwrap();
+    late.mint(actor(2), 2, &copy(7)).unwrap();
+    assert!(late.shrink(9));
+    assert!(late.merge(&early).changed);
+    assert_eq!(live(&late), [5]);
+    assert_eq!(KeyState::decode(&late.encode()), Ok(late));
+}
