@@ -3,11 +3,12 @@
 //! It owns the storage engine, the tail of the commit log, the shard's view of the ring and the durable
 //! status of its replicas.
 //!
-//! Invariant: every write passes [`Shard::append`], and its acknowledgement leaves through [`LogTail`] once
-//! the log is synced. Only keyspaces with durability `interval` are acknowledged from memory. A stopped shard
-//! never serves again: the actor must restart.
+//! Invariant: every write passes [`append`], and its acknowledgement leaves through [`LogTail`] once the log
+//! is synced. Only keyspaces with durability `interval` are acknowledged from memory. A stopped shard never
+//! serves again: the actor must restart.
 
 mod acks;
+mod append;
 pub(crate) mod assignment;
 pub(crate) mod damage;
 pub(crate) mod disk_space;
@@ -30,15 +31,14 @@ use crate::requester::Requester;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{
-    DiskRequest, FrozenMemtable, Lsn, Now, Outbox, PinEnd, StoredTable, Superseded, TableId,
-};
+use anser_machine::{DiskRequest, FrozenMemtable, Lsn, Now, Outbox, PinEnd, StoredTable, TableId};
 use anser_model::merkle::{Fingerprint, MerkleTree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::{KeySpan, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
-use anser_storage::{Engine, StoreKey, Stored, record};
+use anser_storage::{Engine, Stored};
+pub(crate) use append::StateSummary;
 use assignment::ShardAssignment;
 use bytes::Bytes;
 use damage::bad_blocks::BadBlocks;
@@ -328,36 +328,6 @@ impl Shard {
     /// Whether no state may be appended until a flush has made room.
     pub fn are_memtables_full(&self) -> bool {
         self.engine.is_full() || self.status.holds_back_flush(&self.engine)
-    }
-
-    /// Writes a key's new state to the commit log and the memtable, and updates `stored` to match.
-    pub fn append(
-        &mut self,
-        key: &StoreKey,
-        state: &KeyState,
-        encoded: &[u8],
-        stored: &mut StoredState,
-        out: &mut Outbox,
-    ) {
-        assert!(!self.pins.holds_key(key), "a key of a held keyspace must not change");
-        self.tombstones.update(key, state.dead_from_ms(), state.has_value());
-        // The Merkle tree exchanges the key's old fingerprint for its new one. The caller has decoded the old
-        // state, so its fingerprint can be computed.
-        let compute = || stored.entry.as_ref()?.fingerprint(key.as_bytes()).ok();
-        let old_fingerprint = stored.fingerprint.or_else(compute).unwrap_or(Fingerprint::NONE);
-        let replaces =
-            Superseded::sized(stored.entry.as_ref().map_or(0, Stored::state_bytes), old_fingerprint);
-        let fingerprint = Fingerprint::of(key.as_bytes(), state);
-        if self.waiters.len() > 0 && fingerprint != old_fingerprint {
-            self.waiters.notify(key, stored, state, out);
-        }
-        let record::Encoded { bytes, state } = record::encode(key, encoded, replaces);
-        // The state is in the memtable at once. Replies that depend on it wait until this position is synced.
-        let lsn = self.log.append(bytes, out);
-        self.engine.insert(key, state.clone(), fingerprint, lsn, replaces);
-        self.flush_if_due(out);
-        *stored =
-            StoredState { entry: Some(Stored::State(state)), lsn: Some(lsn), fingerprint: Some(fingerprint) };
     }
 
     /// Flushes the memtable if it is full.

@@ -4,16 +4,23 @@
 #![no_main]
 
 use anser_model::KeyState;
+use anser_model::merkle::Fingerprint;
+use anser_model::state::Outline;
 use anser_model::state::register::Register;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let without_values = KeyState::decode_without_values(input);
     let dead_from_ms = KeyState::encoded_dead_from_ms(input);
     let pending = Register::encoded_pending(input);
-    let outline = KeyState::encoded_newest(input).zip(KeyState::encoded_digest(input));
-    let Ok(state) = KeyState::decode(input) else { return assert_eq!(outline, None) };
-    assert!(outline.is_none_or(|outline| outline == (state.newest(), state.digest())));
-    assert!(!state.replaces_encoded(input));
+    let outline = Outline::read(input);
+    let Ok(state) = KeyState::decode(input) else { return assert!(outline.is_none()) };
+    if let Some(outline) = outline {
+        assert_eq!(outline.newest(), state.newest());
+        assert_eq!(outline.digest(), state.digest());
+        assert_eq!(Fingerprint::of_outline(b"key", &outline), Fingerprint::of(b"key", &state));
+        assert_eq!(outline.dead_from_ms(), state.dead_from_ms());
+        assert!(!outline.replaces(&outline));
+    }
     assert_eq!(state.encode(), input);
     assert_eq!(without_values.map(|state| state.digest()), Ok(state.digest()));
     if state.register().is_some() || state.has_cells() {

@@ -124,7 +124,7 @@ impl Context {
 }
 
 /// Decodes one entry of a context.
-#[inline]
+#[inline(always)]
 pub(crate) fn read_entry(reader: &mut ByteReader<'_>) -> Option<(DotAuthor, u64)> {
     let author = DotAuthor { node: NodeId(reader.array()?), life: InstanceId(reader.u64()?) };
     Some((author, reader.canonical_varint()?))

@@ -70,7 +70,7 @@ impl<'a> ByteReader<'a> {
         self.leb128::<true>()
     }
 
-    #[inline]
+    #[inline(always)]
     fn leb128<const CANONICAL: bool>(&mut self) -> Option<u64> {
         // Most varints have one byte.
         if let [byte @ ..0x80, rest @ ..] = self.0 {

@@ -22,7 +22,7 @@ mod tree;
 mod tests;
 
 use crate::id::{KeyspaceId, PartitionId};
-use crate::state::KeyState;
+use crate::state::{HashInput, KeyState, Outline};
 use core::ops::{Add, AddAssign, Neg, Sub};
 pub use delta::MerkleDelta;
 pub use tree::MerkleTree;
@@ -92,7 +92,16 @@ impl Fingerprint {
         if state.is_empty() {
             return Fingerprint::NONE;
         }
-        let mut bytes = state.hash_input(VERSION);
+        Fingerprint::of_input(state.hash_input(VERSION), store_key)
+    }
+
+    /// Like [`Fingerprint::of`], for a state that is not decoded.
+    pub fn of_outline(store_key: &[u8], outline: &Outline<'_>) -> Fingerprint {
+        Fingerprint::of_input(HashInput::from_slice(&outline.hash_input(VERSION)), store_key)
+    }
+
+    #[inline]
+    fn of_input(mut bytes: HashInput, store_key: &[u8]) -> Fingerprint {
         // The dots have a fixed size, so appending the key is unambiguous.
         bytes.extend_from_slice(store_key);
         Fingerprint(xxh3_128(&bytes))

@@ -56,6 +56,7 @@ pub const SIBLINGS_MAX: usize = 64;
 /// [`SIBLINGS_MAX`] by a factor of the number of nodes that minted without seeing each other's writes.
 pub const SIBLING_BYTES_MAX: usize = 63 << 20;
 pub use cells::{BatchStamp, CellBody, CellInfo, ExecutingReplica, ShownValue, Updated};
+pub use outline::Outline;
 pub use superseded::SUPERSEDED_MAX;
 pub use watermark::Stamp;
 /// The format version of a digest's input, hashed with it.
@@ -64,6 +65,9 @@ const DIGEST_VERSION: u8 = 1;
 const HASH_HAS_CELLS: u8 = 0x80;
 /// The size of a dot and its tag in a hash's input.
 const DOT_HASH_BYTES: usize = 16 + 8 + 8 + 1;
+
+/// The input of a digest or a fingerprint.
+pub(crate) type HashInput = SmallVec<[u8; 128]>;
 
 /// The content of a version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -301,7 +305,7 @@ impl KeyState {
 
     /// The input of digests and fingerprints: `hash_version`, any cells, then the sorted live dots with their
     /// tags, or the identity of the register.
-    pub(crate) fn hash_input(&self, hash_version: u8) -> SmallVec<[u8; 128]> {
+    pub(crate) fn hash_input(&self, hash_version: u8) -> HashInput {
         let mut bytes = SmallVec::new();
         bytes.push(if self.has_cells() { hash_version | HASH_HAS_CELLS } else { hash_version });
         if let Some(cells) = &self.cells {

@@ -9,12 +9,12 @@
 //! durability.
 
 use super::footprint;
-use super::merge::merge;
+use super::merge::{merge, replacement};
 use super::mint::mint;
 use super::operation::{KeyOperation, OperationError, complete, decode_metadata, digest, encoded, newest};
 use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::{is_covered, is_dead};
-use crate::shard::{Shard, StoredState};
+use crate::shard::{Shard, StateSummary, StoredState};
 use anser_machine::{Count, Now, Outbox};
 use anser_model::state::Write;
 use anser_model::{KeyState, VersionBody};
@@ -86,7 +86,12 @@ impl KeyOperation {
         let known = if needs_stored { complete(stored)? } else { None };
         shard.check_capacity_for(|| self.footprint(known, sent, now))?;
         let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
-        let merged = merge(stored, sent, shard.minter, is_linearizable, shard.due_by_ms(now), out)?;
+        let due_by_ms = shard.due_by_ms(now);
+        if !is_linearizable && let Some(outline) = replacement(stored, sent, shard.minter, due_by_ms) {
+            shard.append_encoded(key, StateSummary::of_outline(key, &outline), sent, stored, out);
+            return Ok(());
+        }
+        let merged = merge(stored, sent, shard.minter, is_linearizable, due_by_ms, out)?;
         if let Some((state, bytes)) = merged {
             shard.append(key, &state, &bytes, stored, out);
         }

@@ -10,10 +10,24 @@ use super::operation::{OperationError, complete, updated};
 use crate::shard::{Minter, StoredState};
 use anser_machine::{Count, Outbox};
 use anser_model::KeyState;
-use anser_model::state::MergeOutcome;
+use anser_model::state::{MergeOutcome, Outline};
 use anser_proto::Refusal;
 use anser_storage::Stored;
 use bytes::Bytes;
+
+/// The outline of `sent`, if storing it unchanged has the result of [`merge`]. That is so for most puts.
+pub(super) fn replacement<'a>(
+    stored: &StoredState,
+    sent: &'a Bytes,
+    minter: Minter,
+    due_by_ms: Option<u64>,
+) -> Option<Outline<'a>> {
+    let outline = Outline::read(sent)?;
+    let may_shrink = outline.dead_from_ms().zip(due_by_ms).is_some_and(|(from_ms, by_ms)| from_ms <= by_ms);
+    let has_unknown_dot = outline.counter_of(&minter.author) > minter.counter;
+    let is_newer = stored.entry.as_ref().is_none_or(|entry| entry.is_replaced_by(&outline));
+    (is_newer && !may_shrink && !has_unknown_dot).then_some(outline)
+}
 
 /// Returns the merged state and its encoding, or `None` if that is the stored state.
 pub(super) fn merge(
@@ -31,7 +45,7 @@ pub(super) fn merge(
     }
     let shrink = |state: &mut KeyState| due_by_ms.is_some_and(|ms| state.shrink(ms));
     let mut other = decode_sent(sent, minter, is_linearizable)?;
-    if stored.entry.as_ref().is_none_or(|entry| entry.is_replaced_by(&other)) {
+    if stored.entry.is_none() {
         let encoded = if shrink(&mut other) { other.encode() } else { sent.clone() };
         return Ok((other != KeyState::default()).then_some((other, encoded)));
     }

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use anser_machine::{DamagedPart, TableId};
 use anser_model::encoding::{ByteReader, put_length, put_varint};
 use anser_model::merkle::Fingerprint;
-use anser_model::state::BadState;
+use anser_model::state::{BadState, Outline};
 use anser_model::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
 
@@ -155,28 +155,35 @@ impl Stored {
 
     /// The state's greatest timestamp.
     pub fn newest(&self) -> Result<Hlc, BadState> {
-        match KeyState::encoded_newest(self.metadata()) {
-            Some(newest) => Ok(newest),
+        match self.outline() {
+            Some(outline) => Ok(outline.newest()),
             None => Ok(KeyState::decode_shared(self.metadata())?.newest()),
         }
     }
 
     /// The state's digest.
     pub fn digest(&self) -> Result<u64, BadState> {
-        match KeyState::encoded_digest(self.metadata()) {
-            Some(digest) => Ok(digest),
+        match self.outline() {
+            Some(outline) => Ok(outline.digest()),
             None => Ok(KeyState::decode_shared(self.metadata())?.digest()),
         }
     }
 
     /// Whether `newer` is certainly its merge with this state. The values are not needed.
-    pub fn is_replaced_by(&self, newer: &KeyState) -> bool {
-        newer.replaces_encoded(self.metadata())
+    pub fn is_replaced_by(&self, newer: &Outline<'_>) -> bool {
+        self.outline().is_some_and(|older| newer.replaces(&older))
+    }
+
+    fn outline(&self) -> Option<Outline<'_>> {
+        Outline::read(self.metadata())
     }
 
     /// The state's fingerprint under an encoded store key.
     pub fn fingerprint(&self, key: &[u8]) -> Result<Fingerprint, BadState> {
-        Ok(Fingerprint::of(key, &self.without_values()?))
+        match self.outline() {
+            Some(outline) => Ok(Fingerprint::of_outline(key, &outline)),
+            None => Ok(Fingerprint::of(key, &self.without_values()?)),
+        }
     }
 
     /// The complete encoded state after [shrinking](KeyState::shrink), for which a head suffices. `None` if

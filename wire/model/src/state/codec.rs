@@ -211,6 +211,7 @@ fn read_watermark(reader: &mut ByteReader<'_>, live: &[(RequestId, Version)]) ->
     live.iter().all(|live| stamp(live) >= watermark).then_some(watermark)
 }
 
+#[inline]
 fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeyState> {
     let context = Context::read(reader)?;
     let count = reader.count(VERSION_BYTES_MIN)?;
@@ -241,6 +242,7 @@ fn read_state(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Opt
     })
 }
 
+#[inline]
 fn read_version(
     reader: &mut ByteReader<'_>,
     context: &Context,

@@ -1,25 +1,27 @@
 //! Reads the outline of an encoded state with a single version, which is the state of most keys.
 //!
-//! A replica needs no more to answer a digest read, or to see that another state replaces this one. An
-//! outline borrows from the encoding, and so allocates nothing. Any other state is decoded.
+//! A replica needs no more to answer a digest read, or to store a state that replaces its own. An outline
+//! borrows from the encoding, and so allocates nothing. Any other state is decoded.
 //!
-//! Invariant: only an encoding that [`KeyState::decode`] accepts has an outline, and both give the same
-//! answers.
+//! Invariant: only an encoding that [`KeyState::decode`](super::KeyState::decode) accepts has an outline, and
+//! both give the same answers.
 
 use super::codec::{FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_WITH_WATERMARK};
-use super::{DIGEST_VERSION, DOT_HASH_BYTES, KeyState, Stamp, dot_hash_input};
+use super::{DIGEST_VERSION, DOT_HASH_BYTES, Stamp, dot_hash_input};
 use crate::context::{ENTRY_BYTES_MIN, read_entry};
 use crate::encoding::ByteReader;
 use crate::hlc::Hlc;
-use crate::id::{Dot, RequestId};
+use crate::id::{Dot, DotAuthor, RequestId};
 
-/// A state with one version and one dot, and without stubs, cells and superseded requests. Its watermark is
-/// that version, if it has one.
-struct Outline<'a> {
+/// An encoded state with one version and one dot, and without stubs, cells and superseded requests.
+pub struct Outline<'a> {
     context: ContextEntries<'a>,
     dot: Dot,
     stamp: Stamp,
+    expires: Option<u64>,
     is_tombstone: bool,
+    /// Whether the version is the watermark. If not, the state has none.
+    is_watermark: bool,
 }
 
 /// The entries of an encoded context, each as the last dot that it covers.
@@ -29,48 +31,14 @@ struct ContextEntries<'a> {
     remaining: usize,
 }
 
-impl KeyState {
-    /// [`KeyState::newest`] of an encoded state with a single version. `None` if the state must be decoded.
-    pub fn encoded_newest(state: &[u8]) -> Option<Hlc> {
-        Outline::read(state).map(|outline| outline.stamp.issued)
-    }
-
-    /// [`KeyState::digest`] of an encoded state with a single version. `None` if the state must be decoded.
-    pub fn encoded_digest(state: &[u8]) -> Option<u64> {
-        let outline = Outline::read(state)?;
-        let mut input = [DIGEST_VERSION; 1 + DOT_HASH_BYTES];
-        let [_, dot @ ..] = &mut input;
-        *dot = dot_hash_input(&outline.dot, u8::from(outline.is_tombstone));
-        Some(xxhash_rust::xxh3::xxh3_64(&input))
-    }
-
-    /// Whether merging this state into an encoded one certainly changes that into this state. It is so after
-    /// a blind write that has seen the key's only version.
-    pub fn replaces_encoded(&self, older: &[u8]) -> bool {
-        let Some(watermark) = self.watermark.filter(|_| self.superseded.is_empty() && !self.has_cells())
-        else {
-            return false;
-        };
-        let Some(mut older) = Outline::read(older) else { return false };
-        // The older context must not have seen a live version, or the merge would drop that version.
-        let is_news = |last: &Dot| {
-            let mut dots = self.live.iter().flat_map(|(_, version)| &version.dots);
-            dots.all(|dot| dot.actor != last.actor || dot.counter > last.counter)
-        };
-        older.stamp < watermark
-            && self.find(&older.stamp.rid).is_err()
-            && older.context.all(|last| self.context.contains(&last) && is_news(&last))
-    }
-}
-
 impl<'a> Outline<'a> {
-    /// `None` for any other state, and for a malformed one. The [codec](super::codec) describes the fields.
-    fn read(state: &'a [u8]) -> Option<Outline<'a>> {
+    /// `None` for any other state, and for a malformed one.
+    pub fn read(state: &'a [u8]) -> Option<Outline<'a>> {
+        // The codec describes the fields.
         let mut reader = ByteReader::new(state);
-        // The empty superseded set, and the watermark as a reference to the version.
-        let ending: &[u8] = match reader.byte()? {
-            KIND => &[0],
-            KIND_WITH_WATERMARK => &[0, 1],
+        let is_watermark = match reader.byte()? {
+            KIND => false,
+            KIND_WITH_WATERMARK => true,
             _ => return None,
         };
         let context = ContextEntries::read(&mut reader)?;
@@ -81,17 +49,69 @@ impl<'a> Outline<'a> {
         let counter = reader.canonical_varint().filter(|counter| (1..=last.counter).contains(counter))?;
         let issued = Hlc(reader.u64()?);
         let flags = reader.byte().filter(|flags| flags & !(FLAG_TOMBSTONE | FLAG_EXPIRES) == 0)?;
-        if flags & FLAG_EXPIRES != 0 {
-            reader.canonical_varint()?;
-        }
+        let expires = if flags & FLAG_EXPIRES == 0 { None } else { Some(reader.canonical_varint()?) };
         let is_tombstone = flags & FLAG_TOMBSTONE != 0;
         if !is_tombstone {
             let value_bytes = reader.count(1)?;
             reader.take(value_bytes)?;
         }
+        // The empty superseded set follows, and then the watermark as a reference to the version.
+        if !matches!((is_watermark, reader.rest()), (false, [0]) | (true, [0, 1])) {
+            return None;
+        }
         let dot = Dot { actor: last.actor, counter };
-        let stamp = Stamp { issued, rid };
-        reader.rest().iter().eq(ending).then_some(Outline { context, dot, stamp, is_tombstone })
+        Some(Outline { context, dot, stamp: Stamp { issued, rid }, expires, is_tombstone, is_watermark })
+    }
+
+    /// See [`KeyState::newest`](super::KeyState::newest).
+    pub fn newest(&self) -> Hlc {
+        self.stamp.issued
+    }
+
+    /// See [`KeyState::digest`](super::KeyState::digest).
+    pub fn digest(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.hash_input(DIGEST_VERSION))
+    }
+
+    /// See [`KeyState::has_value`](super::KeyState::has_value).
+    pub fn has_value(&self) -> bool {
+        !self.is_tombstone
+    }
+
+    /// See [`KeyState::dead_from_ms`](super::KeyState::dead_from_ms).
+    pub fn dead_from_ms(&self) -> Option<u64> {
+        let issued_ms = self.stamp.issued.ms();
+        if self.is_tombstone { Some(issued_ms) } else { self.expires.map(|end| end.max(issued_ms)) }
+    }
+
+    /// The author's counter in the context, or 0 if it has none.
+    pub fn counter_of(&self, author: &DotAuthor) -> u64 {
+        self.context.clone().find(|last| last.actor == *author).map_or(0, |last| last.counter)
+    }
+
+    /// Whether merging this state into an older one certainly changes that into this state. It is so after
+    /// a blind write that has seen the key's only version.
+    pub fn replaces(&self, older: &Outline<'_>) -> bool {
+        // Both contexts are sorted, so one pass pairs their entries.
+        let mut context = self.context.clone();
+        let is_superseded = |last: Dot| {
+            let own = context.find(|own| own.actor == last.actor);
+            // The older context must not have seen the new version, or the merge would drop that version.
+            let has_seen_version = last.actor == self.dot.actor && last.counter >= self.dot.counter;
+            own.is_some_and(|own| own.counter >= last.counter) && !has_seen_version
+        };
+        self.is_watermark
+            && older.stamp < self.stamp
+            && older.stamp.rid != self.stamp.rid
+            && older.context.clone().all(is_superseded)
+    }
+
+    /// See `KeyState::hash_input`.
+    pub(crate) fn hash_input(&self, hash_version: u8) -> [u8; 1 + DOT_HASH_BYTES] {
+        let mut input = [hash_version; 1 + DOT_HASH_BYTES];
+        let [_, dot @ ..] = &mut input;
+        *dot = dot_hash_input(&self.dot, u8::from(self.is_tombstone));
+        input
     }
 }
 
@@ -115,6 +135,7 @@ impl<'a> ContextEntries<'a> {
 impl Iterator for ContextEntries<'_> {
     type Item = Dot;
 
+    #[inline]
     fn next(&mut self) -> Option<Dot> {
         self.remaining = self.remaining.checked_sub(1)?;
         read_entry(&mut self.reader).map(|(actor, counter)| Dot { actor, counter })
@@ -124,8 +145,9 @@ impl Iterator for ContextEntries<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::id::{DotAuthor, InstanceId, NodeId};
-    use crate::state::{Supersedes, VersionBody, Write};
+    use crate::id::{InstanceId, NodeId};
+    use crate::merkle::Fingerprint;
+    use crate::state::{KeyState, Supersedes, VersionBody, Write};
     use alloc::vec::Vec;
     use bytes::Bytes;
 
@@ -168,6 +190,18 @@ mod tests {
         replicas[at].mint(author, step + 1, &write).unwrap();
     }
 
+    fn assert_agreement(outline: &Outline<'_>, state: &KeyState) {
+        assert_eq!(outline.newest(), state.newest());
+        assert_eq!(outline.digest(), state.digest());
+        assert_eq!(Fingerprint::of_outline(b"key", outline), Fingerprint::of(b"key", state));
+        assert_eq!(outline.has_value(), state.has_value());
+        assert_eq!(outline.dead_from_ms(), state.dead_from_ms());
+        for node in 0..4 {
+            let author = DotAuthor { node: NodeId([node; 16]), life: InstanceId(1) };
+            assert_eq!(outline.counter_of(&author), state.context().get(&author));
+        }
+    }
+
     #[test]
     fn outline_agrees_with_the_decoder_also_after_any_changed_byte() {
         let mut outlines = 0;
@@ -178,11 +212,8 @@ mod tests {
             for (at, bits) in changes {
                 let mut changed = encoded.to_vec();
                 changed[at] ^= bits;
-                if let Some(answers) =
-                    KeyState::encoded_newest(&changed).zip(KeyState::encoded_digest(&changed))
-                {
-                    let decoded = KeyState::decode(&changed).unwrap();
-                    assert_eq!(answers, (decoded.newest(), decoded.digest()));
+                if let Some(outline) = Outline::read(&changed) {
+                    assert_agreement(&outline, &KeyState::decode(&changed).unwrap());
                 }
                 assert!(Outline::read(&encoded[..at]).is_none());
             }
@@ -193,11 +224,12 @@ mod tests {
 
     #[test]
     fn state_replaces_another_only_if_it_is_their_merge() {
-        let states = reachable_states();
+        let encodings: Vec<Bytes> = reachable_states().iter().map(KeyState::encode).collect();
+        let outlined = |bytes| Some((Outline::read(bytes)?, KeyState::decode(bytes).unwrap()));
+        let states: Vec<_> = encodings.iter().map(Bytes::as_ref).filter_map(outlined).collect();
         let mut replacements = 0;
-        for older in &states {
-            let encoded = older.encode();
-            for newer in states.iter().filter(|newer| newer.replaces_encoded(&encoded)) {
+        for (older_outline, older) in &states {
+            for (_, newer) in states.iter().filter(|(outline, _)| outline.replaces(older_outline)) {
                 let mut merged = older.clone();
                 assert!(merged.merge(newer).changed, "{older:?} and {newer:?}");
                 assert_eq!(merged, *newer, "{older:?}");

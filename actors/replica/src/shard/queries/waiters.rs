@@ -25,6 +25,7 @@ use anser_proto::queries::watch::{
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Refusal, Tick};
 use anser_storage::StoreKey;
+use bytes::Bytes;
 use journals::Journals;
 
 /// Expired waiters are removed this much later, so that one wake-up removes many.
@@ -77,15 +78,19 @@ impl Waiters {
     }
 
     /// Records a key whose fingerprint has changed in its journals, and notifies and removes its waiters.
-    pub(crate) fn notify(&mut self, stored: &StoreKey, old: &StoredState, new: &KeyState, out: &mut Outbox) {
+    pub(crate) fn notify(&mut self, stored: &StoreKey, old: &StoredState, encoded: &Bytes, out: &mut Outbox) {
         let Some((partition, keyspace, key)) = stored.parts() else { return };
         let group = KeyGroup::of_prefix(key.as_bytes())
             .map(|group| StoreKey::new(partition, keyspace, stored.position(), group.as_key()));
         let selecting = self.selecting(group.iter().chain([stored]), &key);
         let journaled = group.filter(|group| self.journals.includes(group, &key));
+        if selecting.is_empty() && journaled.is_none() {
+            return;
+        }
+        let Ok(new) = &KeyState::decode_shared(encoded) else { return };
         // Tombstone GC erases only absent keys. A read between the erasures of two replicas would find that
         // they differ, and write the tombstone back.
-        if (selecting.is_empty() && journaled.is_none()) || *new == KeyState::default() {
+        if *new == KeyState::default() {
             return;
         }
         let is_visible = !keeps_revision(old, new);
