@@ -8,7 +8,7 @@ use crate::batch::{ActorDelivery, OpenBatch};
 use crate::shared::HostState;
 use actix::Addr;
 use anser_machine::{Fact, Feedback};
-use anser_proto::{Envelope, Refusal, Role};
+use anser_proto::{Envelope, Refusal, Role, take_messages};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -79,8 +79,9 @@ impl ActorHandle {
         let shared = &*self.inner.shared;
         let open = self.is_open();
         let mut refused: Vec<Envelope> = Vec::new();
-        let rejected =
-            batch.extract_if(.., |envelope| !open || shared.admission.admit(envelope) != Decision::Admitted);
+        let rejected = take_messages(&mut batch, |envelope| {
+            !open || shared.admission.admit(envelope) != Decision::Admitted
+        });
         for envelope in rejected {
             if envelope.body.is_request() {
                 let leaving = !open || shared.admission.is_closed();

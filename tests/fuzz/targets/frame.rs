@@ -1,12 +1,12 @@
-//! Fuzzes the decoders of network frames, handshakes and ring records: any input is
-//! rejected or survives a round trip. Compressed batches and the application of ring deltas are checked only
-//! for panics.
+//! Fuzzes the decoders of network frames, runs, handshakes and ring records: any input is rejected or
+//! survives a round trip. Compressed batches and the application of ring deltas are checked only for panics.
 #![no_main]
 
 use anser_model::NodeId;
 use anser_model::ring::Record;
-use anser_proto::quorum::gossip::Gossip;
+use anser_proto::frame::run::{self, RunEncoder};
 use anser_proto::hello::Hello;
+use anser_proto::quorum::gossip::Gossip;
 use anser_proto::{Body, Tick, batch, frame};
 use bytes::{Bytes, BytesMut};
 
@@ -28,6 +28,17 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             encoded
         );
         assert_eq!(decode(&encoded[frame::LENGTH_BYTES..]), Ok(envelope));
+    }
+    let mut messages = Vec::new();
+    let _ = run::decode(input, NodeId([1; 16]), NodeId([2; 16]), Tick(0), &mut messages);
+    for message in messages {
+        let mut encoder = RunEncoder::with_capacity(0);
+        if encoder.push(&message, Tick(0)).is_ok() {
+            let content = encoder.finish().slice(frame::LENGTH_BYTES..);
+            let mut again = Vec::new();
+            run::decode(&content, NodeId([1; 16]), NodeId([2; 16]), Tick(0), &mut again).unwrap();
+            assert_eq!(again, [message]);
+        }
     }
     let _ = batch::unpack(input, frame::FRAME_BYTES_MAX, |content| decode(content).map(drop));
     if let Ok(hello) = Hello::decode(input) {

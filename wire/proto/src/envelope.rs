@@ -10,6 +10,7 @@ use crate::quorum::{gossip, relay, sync};
 use crate::types::update;
 use crate::{admin, client, gateway, indirect, pubsub, replicate};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use anser_model::{GcGeneration, Hlc, RingVersion};
 use serde::{Deserialize, Serialize};
 
@@ -57,6 +58,24 @@ pub struct Envelope {
 // An envelope is moved about a dozen times, and is as large as the largest message, so large fields are
 // boxed.
 const _: () = assert!(size_of::<Envelope>() <= 208);
+
+/// Removes and returns the messages that `is_taken` selects. It sees each once, in order.
+///
+/// Usually it selects none or all of a batch, and no message is then moved.
+#[inline]
+pub fn take_messages(
+    batch: &mut Vec<Envelope>,
+    mut is_taken: impl FnMut(&Envelope) -> bool,
+) -> Vec<Envelope> {
+    let mut verdicts = batch.iter().map(&mut is_taken);
+    let Some(takes_first) = verdicts.next() else { return Vec::new() };
+    let Some(alike) = verdicts.position(|verdict| verdict != takes_first).map(|later| later + 1) else {
+        return if takes_first { core::mem::take(batch) } else { Vec::new() };
+    };
+    // The verdicts up to the first different one are known.
+    let mut known = core::iter::repeat_n(takes_first, alike).chain([!takes_first]);
+    batch.extract_if(.., |envelope| known.next().unwrap_or_else(|| is_taken(envelope))).collect()
+}
 
 /// The payload of a message, with one variant per sub-protocol and direction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -174,6 +193,7 @@ impl Body {
     ];
 
     /// Whether the message asks for work, and can be refused. Only requests are subject to admission control.
+    #[inline]
     pub fn is_request(&self) -> bool {
         match self {
             Body::Replicate(_)
@@ -202,6 +222,7 @@ impl Body {
     }
 
     /// Whether this is the wait of a watch. It lasts for seconds, so it has limits of its own.
+    #[inline]
     pub fn is_wait(&self) -> bool {
         matches!(self, Body::Client(client::ClientRequest::Wait(_) | client::ClientRequest::Follow(_)))
     }
@@ -209,12 +230,14 @@ impl Body {
     /// Whether this is a request that is admitted even if its actor is at capacity. The writes that a
     /// [hold](crate::queries::pin) queues may take all capacity, and must not keep out the request that ends
     /// the hold.
+    #[inline]
     pub fn is_urgent(&self) -> bool {
         matches!(self, Body::Replicate(replicate::ReplicaRequest::Pin(request)) if request.action.is_urgent())
     }
 
     /// Whether a request counts against its actor's capacity until it is answered. A relay sends no reply,
     /// and a gateway always has one `Collect` waiting.
+    #[inline]
     pub fn holds_capacity(&self) -> bool {
         !matches!(
             self,
@@ -223,6 +246,7 @@ impl Body {
     }
 
     /// The position of the message's kind in [`Body::NAMES`].
+    #[inline]
     pub fn index(&self) -> usize {
         match self {
             Body::Gossip(_) => 0,
@@ -256,6 +280,7 @@ impl Body {
     }
 
     /// The approximate heap size of the message, for admission control.
+    #[inline]
     pub fn payload_bytes(&self) -> usize {
         match self {
             Body::Replicate(request) => request.payload_bytes(),

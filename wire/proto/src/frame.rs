@@ -1,9 +1,10 @@
-//! Framing: the wire encoding of one envelope.
+//! Framing: the wire encoding of one envelope. A [`run`] has several.
 //!
 //! A frame is `length: u32` (little endian, of the rest of the frame), `version: u8`, then the envelope in
 //! postcard. It contains no node IDs: the receiver knows its own, and takes the sender's from its
 //! certificate. The deadline is sent as the remaining time, since clocks differ between nodes.
 
+pub mod run;
 mod shared;
 
 pub use shared::{decode_shared, encode_shared};

@@ -43,7 +43,7 @@ pub mod types;
 mod version;
 
 pub use address::{Address, Role};
-pub use envelope::{Body, Envelope, Refusal, Tick};
+pub use envelope::{Body, Envelope, Refusal, Tick, take_messages};
 pub use op_id::OpId;
 pub use traffic_class::TrafficClass;
 pub use version::{Capability, Version};

@@ -73,6 +73,8 @@ pub enum Capability {
     /// [`Change::Options`], ring records of format 11, and
     /// [`ClientRequest::DescribeOptions`](crate::client::ClientRequest::DescribeOptions).
     KeyspaceOptions,
+    /// [Runs](crate::frame::run) of messages on the lanes between nodes.
+    MessageRuns,
 }
 
 impl Capability {
@@ -87,9 +89,10 @@ impl Capability {
             Capability::RevisionMismatch | Capability::Pages => Version::FOUR,
             Capability::Objections => Version::FIVE,
             Capability::DamageRecovery | Capability::Streams => Version::SIX,
-            Capability::KeptReplies | Capability::SpaceReports | Capability::KeyspaceOptions => {
-                Version::SEVEN
-            }
+            Capability::KeptReplies
+            | Capability::SpaceReports
+            | Capability::KeyspaceOptions
+            | Capability::MessageRuns => Version::SEVEN,
         }
     }
 }

@@ -165,7 +165,6 @@ impl Exchange {
     async fn run(self: Rc<Exchange>) {
         let mut sweeps = tokio::time::interval(SWEEP_INTERVAL);
         sweeps.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut replies = Vec::new();
         loop {
             let has_calls = !self.calls.borrow().is_empty();
             let is_sweep_due = tokio::select! {
@@ -174,9 +173,9 @@ impl Exchange {
                 () = self.mailbox.wake.notified() => false,
             };
             self.send();
-            self.mailbox.take_replies(&mut replies);
+            let replies = self.mailbox.take_replies();
             let mut calls = self.calls.borrow_mut();
-            for reply in replies.drain(..) {
+            for reply in replies {
                 if reply.op.generation != self.thread {
                     self.forward(reply);
                 } else if let Entry::Occupied(call) = calls.entry(reply.op.seq)
@@ -197,7 +196,7 @@ impl Exchange {
     #[cold]
     fn forward(&self, reply: Envelope) {
         if let Some(mailbox) = self.mailboxes.get(reply.op.generation as usize) {
-            mailbox.push([reply]);
+            mailbox.push(vec![reply]);
         }
     }
 

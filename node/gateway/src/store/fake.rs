@@ -112,7 +112,7 @@ impl FakeNode {
 /// Delivers a reply, which still has the addresses of its request.
 fn post(mailboxes: &Mailboxes, reply: Envelope) {
     let thread = GATEWAY_SESSION - reply.from.slot;
-    mailboxes.get(thread as usize).unwrap().push([reply]);
+    mailboxes.get(thread as usize).unwrap().push(vec![reply]);
 }
 
 impl GatewayHost for FakeSession {

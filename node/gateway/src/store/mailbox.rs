@@ -62,10 +62,14 @@ pub struct Mailbox {
 
 impl Mailbox {
     /// Adds replies. Only the first that waits wakes the thread, which then takes all.
-    pub fn push(&self, replies: impl IntoIterator<Item = Envelope>) {
+    pub fn push(&self, mut replies: Vec<Envelope>) {
         let mut waiting = lock(&self.replies);
         let was_empty = waiting.is_empty();
-        waiting.extend(replies);
+        if was_empty {
+            *waiting = replies;
+        } else {
+            waiting.append(&mut replies);
+        }
         let needs_wake = was_empty && !waiting.is_empty();
         drop(waiting);
         if needs_wake {
@@ -73,9 +77,8 @@ impl Mailbox {
         }
     }
 
-    /// Swaps the replies with an empty buffer.
-    pub(super) fn take_replies(&self, empty: &mut Vec<Envelope>) {
-        std::mem::swap(&mut *lock(&self.replies), empty);
+    pub(super) fn take_replies(&self) -> Vec<Envelope> {
+        std::mem::take(&mut *lock(&self.replies))
     }
 }
 

@@ -31,7 +31,7 @@ use anser_proto::certificate::CertificateReport;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::replicate::ReplicaRequest;
-use anser_proto::{Body, Envelope, Refusal, Role, Version};
+use anser_proto::{Body, Envelope, Refusal, Role, Version, take_messages};
 use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink, Rejection, thread_of_session};
 use authorizer::Authorizer;
 use certificate_state::CertificateState;
@@ -170,12 +170,7 @@ impl Switchboard {
     /// batches of the same drain go to the network.
     fn route(&self, mut batch: Vec<Envelope>, has_remote: bool) {
         self.deliver_to_gateway(&mut batch);
-        // Envelopes are large, so avoid moving them in the common case that all go the same way.
-        let elsewhere = match batch.iter().filter(|envelope| self.goes_out(envelope)).count() {
-            0 => Vec::new(),
-            all if all == batch.len() => std::mem::take(&mut batch),
-            _ => batch.extract_if(.., |envelope| self.goes_out(envelope)).collect(),
-        };
+        let elsewhere = take_messages(&mut batch, |envelope| self.goes_out(envelope));
         self.deliver_here(batch, has_remote || !elsewhere.is_empty());
         if !elsewhere.is_empty() {
             self.peers.send(elsewhere);
@@ -190,11 +185,10 @@ impl Switchboard {
         let actors = self.actors.wait();
         let way = |envelope: &Envelope| actors.find(envelope.to.role, envelope.to.slot);
         while let Some(first) = batch.first() {
-            // Usually the whole batch is for one actor, and is passed on without copying.
             let handle = way(first);
             let is_other =
-                |envelope: &mut Envelope| way(envelope).map(ptr::from_ref) != handle.map(ptr::from_ref);
-            let others = batch.extract_if(.., is_other).collect();
+                |envelope: &Envelope| way(envelope).map(ptr::from_ref) != handle.map(ptr::from_ref);
+            let others = take_messages(&mut batch, is_other);
             match handle {
                 Some(handle) if has_remote && handle.role() == Role::Replica => handle.deliver_later(batch),
                 Some(handle) if handle.role() == Role::Coordinator => actors.coordinators.deliver(batch),
@@ -238,10 +232,9 @@ impl Switchboard {
             thread_of_session(to.slot).filter(|_| to.role == Role::Session && to.node == self.me)
         };
         while let Some(thread) = batch.iter().find_map(thread_of) {
-            let replies = batch.extract_if(.., |envelope| thread_of(envelope) == Some(thread));
-            match gateway.get(thread) {
-                Some(mailbox) => mailbox.push(replies),
-                None => replies.for_each(drop),
+            let replies = take_messages(batch, |envelope| thread_of(envelope) == Some(thread));
+            if let Some(mailbox) = gateway.get(thread) {
+                mailbox.push(replies);
             }
         }
     }
@@ -368,6 +361,10 @@ impl FeedbackSink for Switchboard {
 impl InboundSink for Switchboard {
     fn authorize(&self, sender: &Identity, envelope: &Envelope) -> Result<(), Denial> {
         self.authorizer.authorize(sender, envelope)
+    }
+
+    fn authorizes_all(&self, sender: &Identity, batch: &[Envelope]) -> bool {
+        self.authorizer.authorizes_all(sender, batch)
     }
 
     fn is_revoked(&self, identity: &Identity) -> bool {

@@ -31,6 +31,11 @@ pub trait InboundSink: Send + Sync + 'static {
         access::check_kind(sender.sender(), envelope)
     }
 
+    /// Whether [`InboundSink::authorize`] allows every message of a batch.
+    fn authorizes_all(&self, sender: &Identity, batch: &[Envelope]) -> bool {
+        batch.iter().all(|envelope| self.authorize(sender, envelope).is_ok())
+    }
+
     /// Whether this identity's connections are refused, and closed if open.
     fn is_revoked(&self, _identity: &Identity) -> bool {
         false

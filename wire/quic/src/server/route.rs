@@ -13,7 +13,7 @@ use anser_model::NodeId;
 use anser_proto::frame::{self, DATAGRAM_BYTES_MAX, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use anser_proto::hello::Purpose;
 use anser_proto::quorum::sync::SyncReply;
-use anser_proto::{Body, Envelope, Refusal, Role, Tick, TrafficClass};
+use anser_proto::{Body, Envelope, Refusal, Role, Tick, TrafficClass, take_messages};
 use bytes::{Buf, BytesMut};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -52,7 +52,7 @@ impl NetworkState {
         }
         // Usually the whole batch takes one route, and is passed on without moving a message.
         while let Some(route) = batch.first().map(|first| self.route_of(first)) {
-            let others = batch.extract_if(1.., |envelope| self.route_of(envelope) != route).collect();
+            let others = take_messages(&mut batch, |envelope| self.route_of(envelope) != route);
             match route {
                 MessageRoute::Session => {
                     batch.into_iter().for_each(|reply| self.sessions.send_reply(reply, now, &self.stats))

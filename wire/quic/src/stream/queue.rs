@@ -5,7 +5,7 @@
 //! dropped. Deliberately absent: ordering between lanes that share a queue.
 
 use anser_model::RingVersion;
-use anser_proto::{Address, Body, Envelope, OpId, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Tick, take_messages};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -64,7 +64,7 @@ pub(crate) struct SendQueue {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// Apart from their charges, so that a batch is added by a single copy.
+    /// Apart from their charges, so that a whole batch passes through without a copy.
     envelopes: VecDeque<Envelope>,
     /// One for each envelope.
     charges: VecDeque<Charge>,
@@ -118,8 +118,12 @@ impl SendQueue {
     /// Like [`SendQueue::push`] for each message. Returns those for which the queue is too full.
     pub fn push_all(&self, mut batch: Vec<Envelope>, now: Tick) -> Vec<Envelope> {
         let mut inner = self.lock();
-        let refused = batch.extract_if(.., |envelope| !self.try_charge(&mut inner, envelope, now)).collect();
-        inner.envelopes.extend(batch);
+        let refused = take_messages(&mut batch, |envelope| !self.try_charge(&mut inner, envelope, now));
+        if inner.envelopes.is_empty() {
+            inner.envelopes = batch.into();
+        } else {
+            inner.envelopes.extend(batch);
+        }
         refused
     }
 
@@ -170,7 +174,13 @@ impl SendQueue {
         let count = len - into.len();
         let last_seq = inner.envelopes.range(..count).map(|envelope| envelope.op.seq).max();
         self.taken.fetch_max(last_seq.unwrap_or(0), Ordering::Relaxed);
-        into.extend(inner.envelopes.drain(..count));
+        if into.is_empty() && count == inner.envelopes.len() {
+            // The buffers are exchanged, so that neither side has to allocate again.
+            let spare = std::mem::take(into).into();
+            *into = std::mem::replace(&mut inner.envelopes, spare).into();
+        } else {
+            into.extend(inner.envelopes.drain(..count));
+        }
         inner.bytes = inner.bytes.saturating_sub(bytes);
         let left = !inner.envelopes.is_empty();
         drop(inner);

@@ -8,7 +8,7 @@ mod large;
 use crate::rejection::CLOSE_MALFORMED;
 use crate::stream::content::FrameBytes;
 use crate::stream::writer::Handler;
-use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
+use anser_proto::frame::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES, run};
 use anser_proto::{Envelope, Tick, batch};
 use bytes::{Bytes, BytesMut};
 pub(crate) use large::read_large;
@@ -104,6 +104,7 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
     let mut frames = FrameSplitter::default();
     let mut chunks: [Bytes; CHUNKS] = std::array::from_fn(|_| Bytes::new());
     let mut batch = Vec::new();
+    let run_ends = handler.run_ends();
     while let Ok(Some(count)) = stream.read_chunks(&mut chunks).await {
         let now = handler.now();
         let mut bytes = 0;
@@ -116,9 +117,12 @@ pub(crate) async fn read_lane(mut stream: RecvStream, connection: Connection, ha
                     if handler.shed(content, now) {
                         return Ok(());
                     }
-                    // A few compressed frames can hold many messages.
+                    // A few runs or compressed frames can hold many messages.
                     if batch.len() >= batch::FRAMES_MAX {
                         handler.deliver(std::mem::take(&mut batch), 0);
+                    }
+                    if let Some((from, me)) = run_ends.filter(|_| run::is_run(content)) {
+                        return run::decode(content, from, me, now, &mut batch);
                     }
                     decode(handler.as_ref(), FrameBytes::Part(content), LANE_FRAME_BYTES_MAX, now, &mut batch)
                 })

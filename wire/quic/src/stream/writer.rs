@@ -9,6 +9,8 @@ mod large;
 
 use crate::stream::content::FrameBytes;
 use crate::stream::queue::SendQueue;
+use anser_model::NodeId;
+use anser_proto::frame::run::RunEncoder;
 use anser_proto::frame::{self, FrameError, LANE_FRAME_BYTES_MAX};
 use anser_proto::{Envelope, OpId, Refusal, Tick, batch};
 use bytes::{Bytes, BytesMut};
@@ -62,6 +64,10 @@ pub(crate) trait Handler: Send + Sync + 'static {
     /// Whether the other end may send compressed batches. Only nodes do.
     fn accepts_batches(&self) -> bool {
         false
+    }
+    /// The other node and this one, if their lanes may carry [runs](frame::run).
+    fn run_ends(&self) -> Option<(NodeId, NodeId)> {
+        None
     }
     /// Whether to compress the frames for the other end.
     fn compresses(&self) -> bool {
@@ -181,28 +187,49 @@ impl QueueWriter {
 
     fn encode(&self, batch: &mut Vec<Envelope>, weight: usize) -> (usize, Bytes) {
         let now = self.handler.now();
-        let mut buffer = BytesMut::with_capacity(weight.min(2 * WRITE_BYTES_MAX));
+        let capacity = weight.min(2 * WRITE_BYTES_MAX);
+        // A compressed batch has single frames.
+        let mut buffer = match self.handler.run_ends().is_some() && !self.handler.compresses() {
+            true => LaneBuffer::Runs(RunEncoder::with_capacity(capacity)),
+            false => LaneBuffer::Frames(BytesMut::with_capacity(capacity)),
+        };
         let mut messages = 0;
         // By reference, because envelopes are large and few need to be cloned.
         for envelope in batch.iter() {
             if is_late(envelope, now) {
                 self.handler.unsent(vec![envelope.clone()], Refusal::NotSent);
-            } else if envelope.body.payload_bytes() > LANE_FRAME_BYTES_MAX {
+            } else if weight > LANE_FRAME_BYTES_MAX && envelope.body.payload_bytes() > LANE_FRAME_BYTES_MAX {
                 self.handler.large(envelope.clone());
             } else {
-                let start = buffer.len();
-                match frame::encode(envelope, now, &mut buffer) {
-                    Ok(()) if buffer.len() - start <= LANE_FRAME_BYTES_MAX => messages += 1,
-                    Ok(()) => {
-                        buffer.truncate(start);
-                        self.handler.large(envelope.clone());
-                    }
+                match buffer.push(envelope, now) {
+                    Ok(()) => messages += 1,
+                    Err(FrameError::TooLong(_)) => self.handler.large(envelope.clone()),
                     Err(_) => self.handler.unsent(vec![envelope.clone()], Refusal::NotSent),
                 }
             }
         }
         batch.clear();
-        (messages, self.compressed(buffer.freeze(), LANE_FRAME_BYTES_MAX))
+        let written = match buffer {
+            LaneBuffer::Runs(runs) => runs.finish(),
+            LaneBuffer::Frames(frames) => self.compressed(frames.freeze(), LANE_FRAME_BYTES_MAX),
+        };
+        (messages, written)
+    }
+}
+
+/// The bytes of one write to a lane.
+enum LaneBuffer {
+    Runs(RunEncoder),
+    Frames(BytesMut),
+}
+
+impl LaneBuffer {
+    /// Appends a message, unless it is too long for a lane or cannot be encoded.
+    fn push(&mut self, envelope: &Envelope, now: Tick) -> Result<(), FrameError> {
+        match self {
+            LaneBuffer::Runs(runs) => runs.push(envelope, now),
+            LaneBuffer::Frames(frames) => frame::encode_within(envelope, now, LANE_FRAME_BYTES_MAX, frames),
+        }
     }
 }
 

@@ -201,7 +201,7 @@ fn reply_of_a_peer_reaches_the_thread_that_asked() {
             assert_eq!(request.from, gateway_of(first.own_id()));
             let body = Body::GatewayReply(described.clone());
             let reply = Envelope { from: request.to, to: request.from, body, ..request };
-            fake.mailboxes.get(0).unwrap().push([reply]);
+            fake.mailboxes.get(0).unwrap().push(vec![reply]);
         };
         let (of_first, of_second, ()) = tokio::join!(ask(first), ask(second), answer_second);
         assert_eq!([of_first, of_second], [None, Some(described)]);

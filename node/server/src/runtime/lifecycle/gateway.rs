@@ -252,7 +252,7 @@ impl store::GatewayHost for Session {
         if self.switchboard.actors().is_none() {
             // The switchboard would block this thread until they start.
             if let Some(mailbox) = self.mailboxes.get(self.thread) {
-                mailbox.push(batch.iter().map(|request| request.refusal(Refusal::NotServing)));
+                mailbox.push(batch.iter().map(|request| request.refusal(Refusal::NotServing)).collect());
             }
             return;
         }

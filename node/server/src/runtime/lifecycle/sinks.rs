@@ -100,6 +100,10 @@ impl InboundSink for WeakSwitchboard {
             .unwrap_or_else(|| access::check_kind(sender.sender(), envelope))
     }
 
+    fn authorizes_all(&self, sender: &Identity, batch: &[Envelope]) -> bool {
+        self.with(|switchboard| switchboard.authorizes_all(sender, batch)).unwrap_or(false)
+    }
+
     fn is_revoked(&self, identity: &Identity) -> bool {
         self.with(|switchboard| switchboard.is_revoked(identity)).unwrap_or(false)
     }

@@ -45,6 +45,13 @@ impl Authorizer {
         access::authorize(sender.sender(), envelope, record.as_deref())
     }
 
+    /// Whether every message of a batch may be delivered.
+    pub(crate) fn authorizes_all(&self, sender: &Identity, batch: &[Envelope]) -> bool {
+        let record = self.record.read().unwrap_or_else(PoisonError::into_inner);
+        let sender = sender.sender();
+        batch.iter().all(|envelope| access::authorize(sender, envelope, record.as_deref()).is_ok())
+    }
+
     /// Whether the newest record lists a node.
     pub(crate) fn is_member(&self, node: &NodeId) -> bool {
         let record = self.record.read().unwrap_or_else(PoisonError::into_inner);

@@ -10,9 +10,10 @@ use crate::server::shared::peer::Peer;
 use crate::server::stats::{Direction, Traffic};
 use crate::stream::content::FrameBytes;
 use crate::stream::writer::Handler;
+use anser_model::NodeId;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::quorum::relay::BACKLOG_MS_MAX;
-use anser_proto::{Envelope, Refusal, Tick};
+use anser_proto::{Capability, Envelope, Refusal, Tick, Version};
 use quinn::Connection;
 use std::sync::Arc;
 
@@ -33,10 +34,24 @@ pub(crate) struct PeerHandler {
     pub peer: Arc<Peer>,
     pub remote: Remote,
     pub traffic: Traffic,
+    pub version: Version,
 }
 
 impl PeerHandler {
     fn deliver_authorized(&self, mut batch: Vec<Envelope>) {
+        if !self.shared.inbound.authorizes_all(&self.remote.identity, &batch) {
+            self.remove_denied(&mut batch);
+        }
+        if self.traffic == Traffic::Control {
+            self.shared.cancel_pages(self.peer.node, &mut batch);
+        }
+        if !batch.is_empty() {
+            self.shared.inbound.deliver(InboundOrigin::Node(self.peer.node), batch);
+        }
+    }
+
+    /// Refuses the requests that the peer may not send, and drops its other such messages.
+    fn remove_denied(&self, batch: &mut Vec<Envelope>) {
         let mut refusals = Vec::new();
         batch.retain(|envelope| {
             let Err(why) = self.remote.authorize(&self.shared, envelope) else { return true };
@@ -49,12 +64,6 @@ impl PeerHandler {
         if !refusals.is_empty() {
             self.shared.stats.count_refused(refusals.len());
             self.shared.send(refusals);
-        }
-        if self.traffic == Traffic::Control {
-            self.shared.cancel_pages(self.peer.node, &mut batch);
-        }
-        if !batch.is_empty() {
-            self.shared.inbound.deliver(InboundOrigin::Node(self.peer.node), batch);
         }
     }
 }
@@ -86,6 +95,10 @@ impl Handler for PeerHandler {
 
     fn accepts_batches(&self) -> bool {
         true
+    }
+
+    fn run_ends(&self) -> Option<(NodeId, NodeId)> {
+        self.version.supports(Capability::MessageRuns).then_some((self.peer.node, self.shared.me))
     }
 
     fn compresses(&self) -> bool {

@@ -74,7 +74,13 @@ pub(crate) fn node(
         shared.inbound.peer_authenticated(&remote.identity, remote.address, hello);
         shared.inbound.peer_discovered(node, remote.address, version_of(&connection), hello);
     }
-    let handler = Arc::new(handler(shared, &peer, remote, link.purpose));
+    let handler = Arc::new(PeerHandler {
+        shared: Arc::clone(shared),
+        peer: Arc::clone(&peer),
+        remote,
+        traffic: traffic(link.purpose),
+        version: version_of(&connection),
+    });
     match link.install(active, shared.me, node) {
         Installed::Redundant => {
             writer_state.stop();
@@ -98,10 +104,6 @@ pub(crate) fn node(
         }
     }
     tokio::spawn(read(Arc::clone(shared), peer, link, connection, streams.recv, handler));
-}
-
-fn handler(shared: &Arc<NetworkState>, peer: &Arc<Peer>, remote: Remote, purpose: Purpose) -> PeerHandler {
-    PeerHandler { shared: Arc::clone(shared), peer: Arc::clone(peer), remote, traffic: traffic(purpose) }
 }
 
 fn traffic(purpose: Purpose) -> Traffic {
