@@ -152,6 +152,7 @@ impl Coordinator {
         self.channels.inbox_bytes()
     }
 
+    #[inline]
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from, op, ring_version, deadline, body, .. } = envelope;
         let requester = Requester {

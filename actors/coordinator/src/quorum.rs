@@ -16,6 +16,7 @@ pub(crate) mod failure;
 pub(crate) mod fallbacks;
 pub(crate) mod get;
 pub(crate) mod latency;
+pub(crate) mod node_map;
 pub(crate) mod operation;
 pub(crate) mod probes;
 pub(crate) mod put;

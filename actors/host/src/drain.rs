@@ -98,7 +98,9 @@ impl ActorHost {
         self.budget = self.budget.saturating_sub(1);
         let first_request = self.out.disk_requests().len();
         self.handle_event(now, event);
-        self.fetch_inline(now, first_request);
+        if self.out.disk_requests().len() > first_request {
+            self.fetch_inline(now, first_request);
+        }
     }
 
     /// Completes the block reads among the disk requests from `index` on, as far as they need no waiting.

@@ -10,9 +10,23 @@ use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Tick};
 use foldhash::HashMap;
 use std::collections::VecDeque;
+use std::hash::{Hash, Hasher};
 
-/// The requester and its operation.
-type RequestKey = (Address, OpId);
+/// Identifies a request. The operation comes first, since comparisons mostly end there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct RequestKey {
+    op: OpId,
+    from: Address,
+}
+
+impl Hash for RequestKey {
+    /// Omits the node and the role, in which few requests differ alone.
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write_u64(self.op.seq);
+        hasher.write_u32(self.op.generation);
+        hasher.write_u32(self.from.slot);
+    }
+}
 
 /// An unanswered request, with its duplicates.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +54,8 @@ impl Inflight {
     /// Records a request and the bytes charged for it. A duplicate is recorded again.
     pub(crate) fn note(&mut self, request: &Envelope, bytes: usize) {
         let Envelope { from, to, op, ring_version, deadline, .. } = *request;
-        self.in_order.push_back(((from, op), Unanswered { to, ring_version, deadline, bytes, count: 1 }));
+        self.in_order
+            .push_back((RequestKey { op, from }, Unanswered { to, ring_version, deadline, bytes, count: 1 }));
     }
 
     /// Removes the first `wanted` request from the queue, and moves those before it to `overtaken`. Moves all
@@ -59,19 +74,34 @@ impl Inflight {
     }
 
     /// Inspects an outgoing message. The last reply to a request frees its capacity.
+    #[inline]
     pub(crate) fn sent(&mut self, answer: &Envelope, freed: &mut Freed) {
         if self.is_empty() || !answer.body.is_final_reply() {
             return;
         }
         match &answer.body {
             Body::Replicated(ReplicaReply::DurableAll { seqs }) => {
-                seqs.iter().for_each(|&seq| self.answered((answer.to, OpId { seq, ..answer.op }), freed));
+                for &seq in seqs {
+                    self.answered(RequestKey { op: OpId { seq, ..answer.op }, from: answer.to }, freed);
+                }
             }
-            _ => self.answered((answer.to, answer.op), freed),
+            _ => self.answered(RequestKey { op: answer.op, from: answer.to }, freed),
         }
     }
 
+    #[inline]
     fn answered(&mut self, key: RequestKey, freed: &mut Freed) {
+        match self.in_order.front() {
+            Some((oldest, request)) if *oldest == key => {
+                freed.requests += 1;
+                freed.request_bytes += request.bytes;
+                self.in_order.pop_front();
+            }
+            Some(_) | None => self.answered_out_of_order(key, freed),
+        }
+    }
+
+    fn answered_out_of_order(&mut self, key: RequestKey, freed: &mut Freed) {
         let done = match self.overtaken.get_mut(&key) {
             Some(request) if request.count > 1 => {
                 request.count -= 1;
@@ -104,7 +134,7 @@ impl Inflight {
     pub(crate) fn crash(&mut self, freed: &mut Freed) -> Vec<Envelope> {
         self.take_in_order(None);
         let mut answers = Vec::with_capacity(self.overtaken.len());
-        for ((from, op), request) in self.overtaken.drain() {
+        for (RequestKey { op, from }, request) in self.overtaken.drain() {
             freed.requests += request.count;
             freed.request_bytes += request.bytes;
             answers.push(Envelope {

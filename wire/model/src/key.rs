@@ -1,9 +1,10 @@
 //! Keys and keyspace names. Both are validated on construction and on deserialization.
 
 use alloc::string::String;
+use alloc::sync::Arc;
 use bytes::Bytes;
 use core::fmt;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 16 * 1024;
@@ -45,6 +46,7 @@ impl Key {
     }
 
     /// The key's bytes.
+    #[inline]
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
     }
@@ -79,10 +81,9 @@ impl fmt::Display for Key {
     }
 }
 
-/// The name of a keyspace: `[a-z0-9_-]{1,64}`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String")]
-pub struct KeyspaceName(String);
+/// The name of a keyspace: `[a-z0-9_-]{1,64}`. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct KeyspaceName(Arc<str>);
 
 /// A string that is not a valid keyspace name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -94,12 +95,15 @@ pub struct BadKeyspaceName(pub String);
 impl KeyspaceName {
     /// Creates a name, checking its length and characters.
     pub fn new(name: impl Into<String>) -> Result<KeyspaceName, BadKeyspaceName> {
-        let name = name.into();
+        KeyspaceName::parse(&name.into())
+    }
+
+    fn parse(name: &str) -> Result<KeyspaceName, BadKeyspaceName> {
         let is_allowed = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit() || c == b'_' || c == b'-';
         if (1..=KEYSPACE_NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_allowed) {
-            Ok(KeyspaceName(name))
+            Ok(KeyspaceName(name.into()))
         } else {
-            Err(BadKeyspaceName(name))
+            Err(BadKeyspaceName(name.into()))
         }
     }
 
@@ -112,7 +116,7 @@ impl KeyspaceName {
 impl Default for KeyspaceName {
     /// `default`, the keyspace that every cluster starts with.
     fn default() -> KeyspaceName {
-        KeyspaceName(String::from("default"))
+        KeyspaceName("default".into())
     }
 }
 
@@ -126,7 +130,38 @@ impl TryFrom<String> for KeyspaceName {
 
 impl From<KeyspaceName> for String {
     fn from(name: KeyspaceName) -> String {
-        name.0
+        name.as_str().into()
+    }
+}
+
+impl Serialize for KeyspaceName {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for KeyspaceName {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<KeyspaceName, D::Error> {
+        deserializer.deserialize_str(KeyspaceNameVisitor)
+    }
+}
+
+/// Deserializes a name without copying it into a `String` first.
+struct KeyspaceNameVisitor;
+
+impl de::Visitor<'_> for KeyspaceNameVisitor {
+    type Value = KeyspaceName;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a string")
+    }
+
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<KeyspaceName, E> {
+        KeyspaceName::parse(name).map_err(E::custom)
+    }
+
+    fn visit_bytes<E: de::Error>(self, name: &[u8]) -> Result<KeyspaceName, E> {
+        self.visit_str(&String::from_utf8_lossy(name))
     }
 }
 

@@ -204,6 +204,15 @@ impl Decoder {
 
 /// Reads a line such as `*3` or `$5`. Returns its number and its size, or `None` if it is incomplete.
 fn header(input: &[u8], error: DecodeError) -> Result<Option<(i64, usize)>, DecodeError> {
+    // Most lengths have one or two digits.
+    let value = |digit: u8| i64::from(digit - b'0');
+    match *input {
+        [_, ones @ b'0'..=b'9', b'\r', b'\n', ..] => return Ok(Some((value(ones), 4))),
+        [_, tens @ b'1'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            return Ok(Some((10 * value(tens) + value(ones), 5)));
+        }
+        _ => {}
+    }
     let Some(end) = input.iter().take(HEADER_BYTES_MAX).position(|&byte| byte == b'\n') else {
         return if input.len() < HEADER_BYTES_MAX { Ok(None) } else { Err(error) };
     };

@@ -265,9 +265,9 @@ fn without_line_break(byte: u8) -> u8 {
 fn string(marker: u8, prefix: &[u8], bytes: &[u8], out: &mut BytesMut) {
     out.reserve(HEADER_BYTES_MAX + prefix.len() + bytes.len() + 2);
     length(marker, prefix.len() + bytes.len(), out);
-    out.put_slice(prefix);
-    out.put_slice(bytes);
-    out.put_slice(b"\r\n");
+    out.extend_from_slice(prefix);
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }
 
 fn length(marker: u8, length: usize, out: &mut BytesMut) {

@@ -6,7 +6,9 @@ use crate::quorum::route::Ring;
 use crate::quorum::timers::numbers_of;
 use alloc::sync::Arc;
 use anser_machine::{DiskSpace, Now, Outbox, Peers, ReplicaSummary, SpaceLevel};
+use anser_model::NodeId;
 use anser_model::ring::Record;
+use anser_proto::quorum::gossip::PeerState;
 
 impl Coordinator {
     pub(super) fn on_ring(&mut self, now: Now, record: Arc<Record>, out: &mut Outbox) {
@@ -24,18 +26,13 @@ impl Coordinator {
     }
 
     pub(super) fn on_peers(&mut self, now: Now, peers: Arc<Peers>, out: &mut Outbox) {
-        let before = core::mem::replace(&mut self.view.peers, peers);
-        let died = |(node, _): (&anser_model::NodeId, _)| {
-            let was = before.get(node).map(|peer| peer.state);
-            self.view.is_dead(node)
-                && was.is_none_or(|was| was != anser_proto::quorum::gossip::PeerState::Dead)
-        };
-        if self.view.peers.iter().any(died) {
+        let states = peers.iter().map(|(node, peer)| (*node, peer.state)).collect();
+        let before = core::mem::replace(&mut self.view.peers, states);
+        let was_dead = |node: &NodeId| before.get(node) == Some(&PeerState::Dead);
+        if peers.keys().any(|node| self.view.is_dead(node) && !was_dead(node)) {
             self.broadcast(&Input::Deaths, now, out);
             self.on_cluster_change(now, out);
-        } else if before.iter().any(|(node, peer)| {
-            peer.state == anser_proto::quorum::gossip::PeerState::Dead && !self.view.is_dead(node)
-        }) {
+        } else if before.keys().any(|node| was_dead(node) && !self.view.is_dead(node)) {
             // A read may now ask a replica that the tickets have not armed.
             self.tickets.on_cluster_change(&mut Cx { view: &mut self.view, now, out });
         }

@@ -11,7 +11,6 @@ use crate::quorum::read::{QuorumRead, Scope};
 use crate::quorum::requester::Requester;
 use crate::quorum::validate::{expiry, validate_get, validate_put};
 use crate::types::precedence::Precedence;
-use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_model::state::VersionBody;
 use anser_proto::Refusal;
@@ -61,7 +60,7 @@ impl Coordinator {
         let validated = ValidatedPut { op, answer_by, keyspace_info, request, seen, plan };
         let (put, progress) =
             PutOperation::start(validated, sender, &mut Cx { view: &mut self.view, now, out });
-        self.add(op, requester, Box::new(put), progress, now, out);
+        self.add(op, requester, put, progress, now, out);
     }
 
     pub(super) fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {
@@ -108,6 +107,6 @@ impl Coordinator {
     ) {
         let op = read.op();
         let (get, progress) = GetOperation::start(read, form, &mut Cx { view: &mut self.view, now, out });
-        self.add(op, requester, Box::new(get), progress, now, out);
+        self.add(op, requester, get, progress, now, out);
     }
 }

@@ -50,7 +50,7 @@ impl FallbackNodes {
         expected: impl Fn(&NodeId) -> bool,
         is_up: impl Fn(&NodeId) -> bool,
     ) -> (Vec<NodeId>, bool) {
-        if !plan.excluded.is_empty() && need.met_if(&expected) {
+        if need.met_if(&expected) {
             return (Vec::new(), true);
         }
         self.assign(need, plan, |node| expected(node) && !plan.excluded.contains(node), is_up)

@@ -7,6 +7,7 @@ use crate::quorum::failure::count_u32;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
 use crate::quorum::read::{QuorumRead, ReadResult};
 use crate::quorum::read_budget::ReadCharge;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::Count;
 use anser_model::{KeyState, Token};
@@ -49,9 +50,10 @@ pub(crate) struct GetOperation<F> {
 
 impl<F: ReplyForm> GetOperation<F> {
     /// Sends the first requests.
-    pub fn start(mut read: QuorumRead, form: F, cx: &mut Cx<'_>) -> (Self, Progress) {
-        let progress = read.begin(cx);
-        let get = GetOperation { read, form, charge: ReadCharge::default() };
+    #[inline]
+    pub fn start(read: QuorumRead, form: F, cx: &mut Cx<'_>) -> (Box<Self>, Progress) {
+        let mut get = Box::new(GetOperation { read, form, charge: ReadCharge::default() });
+        let progress = get.read.begin(cx);
         let progress = progress.and_then(|read| get.reply(read, cx));
         (get, progress)
     }

@@ -4,7 +4,7 @@
 //! (1988).
 
 use crate::config::HEDGE_BURST;
-use alloc::collections::BTreeMap;
+use crate::quorum::node_map::NodeMap;
 use anser_model::NodeId;
 
 /// The estimate for a replica without samples.
@@ -26,7 +26,7 @@ struct Estimate {
 
 /// Latency estimates, at most one per ring member.
 #[derive(Debug, Default)]
-pub(crate) struct Latency(BTreeMap<NodeId, Estimate>);
+pub(crate) struct Latency(NodeMap<Estimate>);
 
 impl Latency {
     /// Adds a sample: the latency of an answer, or the time waited for one that did not come.

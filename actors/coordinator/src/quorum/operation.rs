@@ -52,6 +52,7 @@ pub(crate) enum Progress<T = Outcome> {
 
 impl<T> Progress<T> {
     /// Continues with `next` if the operation has succeeded.
+    #[inline]
     pub fn and_then<U>(self, next: impl FnOnce(T) -> Progress<U>) -> Progress<U> {
         match self {
             Progress::Wait => Progress::Wait,

@@ -65,10 +65,10 @@ pub(crate) struct ValidatedPut {
 
 impl<M: Minters> PutOperation<M> {
     /// Starts minting, unless the live nodes cannot meet the consistency level.
-    pub fn start(validated: ValidatedPut, minters: M, cx: &mut Cx<'_>) -> (Self, Progress) {
+    pub fn start(validated: ValidatedPut, minters: M, cx: &mut Cx<'_>) -> (Box<Self>, Progress) {
         let ValidatedPut { op, answer_by, keyspace_info, request, seen, plan } = validated;
         let source = WriteOrigin::Put { rid: request.rid, issued: request.issued, is_retry: request.retry };
-        let mut put = PutOperation {
+        let mut put = Box::new(PutOperation {
             answer_by,
             keyspace: keyspace_info.id,
             write: QuorumWrite::new(op, answer_by, source, keyspace_info, plan, request.key.clone(), cx.view),
@@ -78,7 +78,7 @@ impl<M: Minters> PutOperation<M> {
             minting: Minting::new(Vec::new(), answer_by.since_us(cx.now.tick)),
             remote_acks: 0,
             times: None,
-        };
+        });
         // Before any node has minted, a failure is definite, so the client may safely try elsewhere.
         if !put.write.can_begin(cx.view) {
             let unavailable = cx.view.unavailable(put.write.plan());

@@ -25,6 +25,7 @@ use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
 use crate::quorum::route::{KeyspaceInfo, Plan};
 use crate::quorum::timers::{OpNumber, earlier, take_due};
 use crate::quorum::view::{Attempt, RequestHeader, View};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_model::ring::DcName;
@@ -82,7 +83,7 @@ pub(crate) struct QuorumRead {
     restart_at: Option<Tick>,
     restarts: u8,
     /// The blocking read repair of a strict read.
-    repair: Option<ReadRepair>,
+    repair: Option<Box<ReadRepair>>,
     /// The source data centre of a [`CopyOperation`].
     copied_from: Option<DcName>,
 }
@@ -444,7 +445,7 @@ impl QuorumRead {
         }
         let counted = (self.answers.len(), self.plan.needed());
         // For a strict read that awaits read repair, report the progress of the repair.
-        let (acked, needed) = self.repair.as_ref().map_or(counted, ReadRepair::progress);
+        let (acked, needed) = self.repair.as_deref().map_or(counted, ReadRepair::progress);
         Failure::Unknown { acked: count_u32(acked), needed }
     }
 

@@ -4,6 +4,7 @@ use crate::config::{Config, MARGIN_US_MAX, OPERATION_MS_MAX};
 use crate::page_cache::PageCache;
 use crate::quorum::failure::count_u32;
 use crate::quorum::latency::{HedgeBudget, Latency};
+use crate::quorum::node_map::NodeMap;
 use crate::quorum::probes::PeerProbes;
 use crate::quorum::read_budget::ReadBudget;
 use crate::quorum::route::{KeyspaceInfo, Plan, Ring};
@@ -12,7 +13,7 @@ use crate::quorum::timers::OpNumber;
 use crate::space::SpaceReports;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use anser_machine::{Count, Outbox, Peers, Random};
+use anser_machine::{Count, Outbox, Random};
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RingVersion};
 use anser_proto::client::Failure;
 use anser_proto::quorum::gossip::PeerState;
@@ -33,7 +34,8 @@ pub(crate) struct View {
     pub ring: Option<Ring>,
     /// The protocol version that every member supports.
     pub protocol: Version,
-    pub peers: Arc<Peers>,
+    /// The state of each peer that gossip has reported.
+    pub peers: NodeMap<PeerState>,
     /// The members that are paused most of the time, which may include this node.
     pub stuttering: Arc<BTreeSet<NodeId>>,
     pub space: SpaceReports,
@@ -63,7 +65,7 @@ impl View {
         View {
             ring: None,
             protocol: Version::OLDEST,
-            peers: Arc::new(Peers::new()),
+            peers: NodeMap::default(),
             stuttering: Arc::default(),
             space: SpaceReports::default(),
             latency: Latency::default(),
@@ -129,8 +131,8 @@ impl View {
         if *node == self.config.me {
             return PeerState::Alive;
         }
-        if let Some(peer) = self.peers.get(node) {
-            return peer.state;
+        if let Some(state) = self.peers.get(node) {
+            return *state;
         }
         // A removed node stays in replica sets until its replicas have been moved.
         if self.ring.is_none() || self.is_member(node) { PeerState::Suspect } else { PeerState::Dead }

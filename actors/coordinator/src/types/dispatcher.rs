@@ -128,30 +128,30 @@ impl<C: Routed, W: Worker<C>> CallDispatcher<C, W> {
         self.resume_returned(cx);
     }
 
+    #[inline]
     pub fn step_call(
         &mut self,
         op: OpNumber,
         cx: &mut Cx<'_>,
         step: impl FnOnce(&mut C, &mut C::Router, &mut Cx<'_>) -> CallStep<C::Reply>,
     ) {
-        let Some(call) = self.calls.get_mut(op) else { return };
+        let Some((call, timer)) = self.calls.get_with_timer(op) else { return };
         let next = step(call, &mut self.router, cx);
         if matches!(next, CallStep::Wait) && call.number() == op {
-            let wakes_at = call.wakes_at();
-            self.calls.wake_by(op, wakes_at, cx.now.tick);
+            timer.wake_by(call.wakes_at(), cx.now.tick);
         } else if let Some(call) = self.calls.remove(op) {
             self.advance(call, next, cx);
         }
     }
 
     pub fn step_worker(&mut self, op: OpNumber, cx: &mut Cx<'_>, step: impl FnOnce(&mut W, &mut Cx<'_>)) {
-        let Some(worker) = self.workers.get_mut(op) else { return };
+        let Some((worker, timer)) = self.workers.get_with_timer(op) else { return };
         step(worker, cx);
         worker.report_lag(&mut self.router, cx);
         worker.queue().take_returned(&mut self.returned);
         let wakes_at = worker.wakes_at(cx.now.tick);
         if worker.number() == op && !worker.is_idle() {
-            return self.workers.wake_by(op, wakes_at, cx.now.tick);
+            return timer.wake_by(wakes_at, cx.now.tick);
         }
         let Some(worker) = self.workers.remove(op) else { return };
         if worker.is_idle() {

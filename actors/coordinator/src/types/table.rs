@@ -15,6 +15,26 @@ pub(crate) struct OpTable<T> {
     timers: OpTimers,
 }
 
+/// The timer of one entry.
+pub(crate) struct EntryTimer<'a> {
+    op: OpNumber,
+    wakes_at: &'a mut Tick,
+    timers: &'a mut OpTimers,
+}
+
+impl EntryTimer<'_> {
+    /// Wakes the entry at `at` or earlier, but after `now`, so that a loop over due timers terminates.
+    #[inline]
+    pub fn wake_by(self, at: Tick, now: Tick) {
+        let at = at.max(now.plus_us(1));
+        if at < *self.wakes_at {
+            self.timers.remove(*self.wakes_at, self.op);
+            self.timers.add(at, self.op);
+            *self.wakes_at = at;
+        }
+    }
+}
+
 impl<T> Default for OpTable<T> {
     fn default() -> OpTable<T> {
         OpTable { entries: OpMap::default(), timers: OpTimers::default() }
@@ -22,7 +42,7 @@ impl<T> Default for OpTable<T> {
 }
 
 impl<T> OpTable<T> {
-    /// Adds an entry. As with [`OpTable::wake_by`], it wakes only after `now`.
+    /// Adds an entry. As with [`EntryTimer::wake_by`], it wakes only after `now`.
     pub fn insert(&mut self, op: OpNumber, wakes_at: Tick, now: Tick, entry: Box<T>) {
         let wakes_at = wakes_at.max(now.plus_us(1));
         if wakes_at != NEVER {
@@ -49,21 +69,17 @@ impl<T> OpTable<T> {
         numbers_of(&self.entries)
     }
 
-    /// Wakes the entry at `at` or earlier, but after `now`, so that a loop over due timers terminates.
-    pub fn wake_by(&mut self, op: OpNumber, at: Tick, now: Tick) {
-        let at = at.max(now.plus_us(1));
-        if let Some((wakes_at, _)) = self.entries.get_mut(&op).filter(|(wakes_at, _)| at < *wakes_at) {
-            self.timers.remove(*wakes_at, op);
-            self.timers.add(at, op);
-            *wakes_at = at;
-        }
+    /// An entry, with the means to wake it earlier.
+    pub fn get_with_timer(&mut self, op: OpNumber) -> Option<(&mut T, EntryTimer<'_>)> {
+        let (wakes_at, entry) = self.entries.get_mut(&op)?;
+        Some((entry, EntryTimer { op, wakes_at, timers: &mut self.timers }))
     }
 
     pub fn next_timeout(&self) -> Option<Tick> {
         self.timers.next()
     }
 
-    /// The earliest entry that is due. It has no timer until [`OpTable::wake_by`] is called.
+    /// The earliest entry that is due. It has no timer until [`EntryTimer::wake_by`] is called.
     pub fn pop_due(&mut self, now: Tick) -> Option<OpNumber> {
         let op = self.timers.pop_due(now)?;
         if let Some((wakes_at, _)) = self.entries.get_mut(&op) {

@@ -5,8 +5,8 @@
 
 pub(crate) mod slow;
 
+use crate::quorum::node_map::NodeMap;
 use crate::quorum::timers::OpNumber;
-use alloc::collections::BTreeMap;
 use anser_model::NodeId;
 use anser_proto::Tick;
 use slow::SlowNodes;
@@ -19,7 +19,7 @@ const AVOID_MS: u64 = 1_000;
 #[derive(Debug, Default)]
 pub(crate) struct PeerTracker {
     /// At most one entry per ring member.
-    peers: BTreeMap<NodeId, TrackedPeer>,
+    peers: NodeMap<TrackedPeer>,
     /// No node is avoided from this time on.
     avoids_until: Tick,
     pub slow: SlowNodes,

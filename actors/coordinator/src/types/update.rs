@@ -90,6 +90,7 @@ impl Updates {
     }
 
     /// Whether an answer belongs to an update.
+    #[inline]
     pub fn awaits(&self, op: OpNumber, attempt: Attempt) -> bool {
         attempt == Attempt::PRESENCE
             || self.dispatcher.calls.get(op).is_some()
@@ -97,6 +98,7 @@ impl Updates {
             || self.prefetches.contains(op)
     }
 
+    #[inline]
     pub fn on_answer(&mut self, from: Address, op: OpNumber, attempt: Attempt, body: Body, cx: &mut Cx<'_>) {
         if let (Attempt::PRESENCE, Body::Replicated(reply)) = (attempt, &body) {
             return self.dispatcher.router.tracker.slow.answered(from.node, op, reply, cx.now.tick);
@@ -127,6 +129,7 @@ impl Updates {
         }
     }
 
+    #[inline]
     fn step(&mut self, op: OpNumber, input: Input<'_>, cx: &mut Cx<'_>) {
         if self.dispatcher.calls.get(op).is_some() {
             self.dispatcher.step_call(op, cx, |call, presence, cx| call.on(input, presence, cx));

@@ -25,7 +25,6 @@ use anser_storage::StoreKey;
 #[derive(Debug)]
 pub(crate) struct ShardAssignment {
     record: Arc<Record>,
-    nodes: BTreeSet<NodeId>,
     keyspaces: BTreeMap<KeyspaceId, KeyspaceAssignment>,
     me: NodeId,
     /// The partitions of which this shard is a replica in any keyspace.
@@ -156,10 +155,9 @@ impl ShardAssignment {
                 KeyspaceAssignment { replicas, since, durability, is_sloppy, writable, current, sole },
             );
         }
-        let nodes = record.roster.iter().map(|entry| entry.member.node).collect();
         let incoming = IncomingMove::all(&record, config);
         let is_staying = record.entry(&me).is_some_and(|entry| entry.state != MemberState::Leaving);
-        ShardAssignment { record, nodes, keyspaces, me, held, replicated, incoming, is_staying }
+        ShardAssignment { record, keyspaces, me, held, replicated, incoming, is_staying }
     }
 
     pub fn incoming(&self) -> &[IncomingMove] {
@@ -333,7 +331,7 @@ impl ShardAssignment {
     }
 
     pub fn is_member(&self, node: &NodeId) -> bool {
-        self.nodes.contains(node)
+        self.record.entry(node).is_some()
     }
 
     /// Whether this shard is in the current or the future replica set.

@@ -125,7 +125,7 @@ impl LogTail {
                 requester.reply(core::mem::replace(&mut reply, ReplicaReply::Durable), out);
             }
             let may_batch = requester.from.role == Role::Coordinator;
-            if may_batch && reply == ReplicaReply::Durable {
+            if may_batch && matches!(reply, ReplicaReply::Durable) {
                 acks.add(requester, out);
             } else {
                 requester.reply(reply, out);

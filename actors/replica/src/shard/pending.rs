@@ -70,6 +70,7 @@ pub(crate) struct PendingReplies {
 
 impl PendingReplies {
     /// Queues a reply until the log is synced through `lsn`. The caller has checked the budget.
+    #[inline]
     pub fn push(&mut self, lsn: Lsn, waiter: PendingReply, budget: &mut PendingBudget) {
         budget.acquire(waiter.reply.payload_bytes());
         if self.in_order.back().is_none_or(|(last, _)| *last <= lsn) {
@@ -108,6 +109,7 @@ impl PendingReplies {
     }
 
     /// Removes one reply whose position is at most `through`.
+    #[inline]
     pub fn pop_synced(&mut self, through: Lsn, budget: &mut PendingBudget) -> Option<PendingReply> {
         let waiter = match self.in_order.front() {
             Some((lsn, _)) if *lsn <= through => self.in_order.pop_front().map(|(_, waiter)| waiter),

@@ -3,6 +3,7 @@
 //! Every write updates the index. [`crate::tombstone_gc`] scans the memtables and SSTables for keys that did
 //! not fit, or were flushed before a restart, and decides when a key may be erased.
 
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::MemtableKey;
@@ -67,30 +68,39 @@ pub(crate) fn is_covered(state: &KeyState, selected: &KeyState) -> bool {
 
 impl TombstoneIndex {
     /// Records a key's new state. `dead_from_ms` is `None` if the key has a value that never expires.
+    ///
+    /// The index may keep the key's buffer, which must hold nothing else.
     pub fn update(&mut self, key: &StoreKey, dead_from_ms: Option<u64>, is_expiring: bool) {
-        if !self.entries.is_empty() {
-            self.remove(key);
-        }
-        let Some(dead_from_ms) = dead_from_ms else { return };
+        let Some(dead_from_ms) = dead_from_ms else { return self.remove(key) };
         let bytes = entry_bytes(key);
+        let place = self.entries.entry(key.memtable_key().clone());
+        if let Entry::Occupied(old) = &place {
+            self.bytes -= bytes;
+            self.expiring_bytes -= if old.get().is_expiring { bytes } else { 0 };
+        }
         let expiring_bytes = self.expiring_bytes + if is_expiring { bytes } else { 0 };
-        // Keys are copied, because a slice would keep its whole buffer alive.
-        let key = key.as_bytes();
         if self.bytes + bytes <= BYTES_MAX && expiring_bytes <= EXPIRING_BYTES_MAX {
-            let entry = TombstoneEntry { dead_from_ms, is_expiring, revision: self.next_revision };
-            self.entries.insert(Bytes::copy_from_slice(key).into(), entry);
+            place.insert_entry(TombstoneEntry { dead_from_ms, is_expiring, revision: self.next_revision });
             self.bytes += bytes;
             self.expiring_bytes = expiring_bytes;
             self.next_revision += 1;
-        } else if !is_expiring && self.overflow.as_ref().is_none_or(|lowest| key < lowest) {
-            self.overflow = Some(Bytes::copy_from_slice(key));
+            return;
+        }
+        if let Entry::Occupied(old) = place {
+            old.remove();
+        }
+        if !is_expiring && self.overflow.as_ref().is_none_or(|lowest| key.as_bytes() < lowest) {
+            self.overflow = Some(key.as_bytes().clone());
         }
     }
 
     /// Adds a key that a scan found, unless it has an entry already, which is newer.
     pub fn add_scanned(&mut self, key: &StoreKey, dead_from_ms: u64, is_expiring: bool) {
-        if self.get(key).is_none() {
-            self.update(key, Some(dead_from_ms), is_expiring);
+        // The key may be a slice of a block.
+        if self.get(key).is_none()
+            && let Some(copy) = StoreKey::parse(Bytes::copy_from_slice(key.as_bytes()))
+        {
+            self.update(&copy, Some(dead_from_ms), is_expiring);
         }
     }
 
@@ -112,6 +122,7 @@ impl TombstoneIndex {
         (self.next_revision, self.entries.len())
     }
 
+    #[inline]
     fn remove(&mut self, key: &StoreKey) {
         if let Some(entry) = self.entries.remove(key.memtable_key()) {
             let bytes = entry_bytes(key);

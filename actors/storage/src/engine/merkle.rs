@@ -11,12 +11,14 @@ use super::tables::Tables;
 use super::{Engine, PendingFlush};
 use crate::merkle_deltas::{count, keys_at, prefix_of, tree_of};
 use crate::store_key::{StoreKey, group_of};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use anser_machine::{Depths, MemtableEntry, MemtableKey, MemtableMap, PartitionGroup, Superseded};
 use anser_model::merkle::{Fingerprint, HashSum, MerkleTree, TreeId, depth_for};
 use anser_model::{KeyspaceId, PartitionId};
 use bytes::Bytes;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
 
 /// A Merkle tree with its growth threshold.
 #[derive(Debug)]
@@ -35,7 +37,8 @@ impl GrowingTree {
 /// A shard's Merkle trees, one per partition and keyspace.
 #[derive(Debug, Default)]
 pub(super) struct MerkleTrees {
-    trees: BTreeMap<TreeId, GrowingTree>,
+    /// Every write searches it. The IDs are the cluster's own, so a fixed seed is safe.
+    trees: HashMap<TreeId, GrowingTree, FixedState>,
 }
 
 impl MerkleTrees {
@@ -64,8 +67,11 @@ impl MerkleTrees {
         self.trees.get(&id).map(|growing| growing.keys_max)
     }
 
-    pub fn ids(&self) -> impl Iterator<Item = TreeId> + '_ {
-        self.trees.keys().copied()
+    /// The IDs of all trees, in order.
+    pub fn ids(&self) -> impl Iterator<Item = TreeId> + use<> {
+        let mut ids: Vec<TreeId> = self.trees.keys().copied().collect();
+        ids.sort_unstable();
+        ids.into_iter()
     }
 
     /// Removes the given trees.
@@ -73,7 +79,7 @@ impl MerkleTrees {
         trees.iter().for_each(|tree| drop(self.trees.remove(tree)));
     }
 
-    /// The trees of a partition group.
+    /// The trees of a partition group, in any order.
     fn of(&self, group: PartitionGroup) -> Vec<TreeId> {
         self.trees.keys().copied().filter(|id| group_of(id.partition) == group).collect()
     }

@@ -205,7 +205,13 @@ impl Record {
     }
 
     /// Looks up a member by node ID.
+    #[inline]
     pub fn entry(&self, node: &NodeId) -> Option<&RosterEntry> {
+        /// Up to this size, comparing every ID is quicker than a binary search.
+        const SCANNED_MEMBERS_MAX: usize = 24;
+        if self.roster.len() <= SCANNED_MEMBERS_MAX {
+            return self.roster.iter().find(|entry| entry.member.node == *node);
+        }
         let at = self.roster.binary_search_by(|entry| entry.member.node.cmp(node)).ok()?;
         self.roster.get(at)
     }

@@ -7,6 +7,7 @@ use crate::quorum::damage;
 use crate::quorum::failure::count_u8;
 use crate::quorum::operation::{Cx, Progress};
 use crate::quorum::view::View;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::Count;
 use anser_model::{GcGeneration, Hlc, KeyState, NodeId, Requirement};
@@ -93,7 +94,7 @@ impl QuorumRead {
         if !waits {
             return Progress::Done(self.result(repair.merged, cx.view));
         }
-        self.repair = Some(repair);
+        self.repair = Some(Box::new(repair));
         self.hedge_at = None;
         self.judge_repair(cx)
     }
@@ -153,12 +154,18 @@ impl QuorumRead {
     }
 
     fn result(&self, Merged { state, digest, gc_generation }: Merged, view: &View) -> ReadResult {
+        let mut answered = 0;
+        let mut fallbacks = 0;
+        for node in self.answers.nodes() {
+            match self.plan.replicas.iter().find(|replica| replica.node == node) {
+                Some(replica) => answered += usize::from(!replica.is_incoming),
+                None => fallbacks += 1,
+            }
+        }
         let receipt = GetReceipt {
             replicas: count_u8(self.plan.current_replicas().count()),
-            answered: count_u8(
-                self.answers.nodes().filter(|node| self.plan.is_current_replica(node)).count(),
-            ),
-            fallbacks: count_u8(self.answers.nodes().filter(|node| !self.plan.is_replica(node)).count()),
+            answered: count_u8(answered),
+            fallbacks: count_u8(fallbacks),
             step: self.plan.ring_version,
             level: self.plan.level,
         };

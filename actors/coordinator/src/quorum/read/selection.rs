@@ -85,7 +85,6 @@ mod tests {
     use crate::config::Config;
     use crate::quorum::read::answers::tests::{need, node, sites};
     use crate::quorum::route::RoutedReplica;
-    use anser_machine::PeerView;
     use anser_model::Level;
     use anser_model::ring::DcName;
     use anser_proto::quorum::gossip::PeerState;
@@ -97,13 +96,12 @@ mod tests {
     #[test]
     fn candidates_are_ordered_by_locality_liveness_and_latency() {
         let mut view = view();
-        let peer = |state| PeerView { address: "127.0.0.1:1".parse().unwrap(), state, incarnation: 1 };
         let states = (2..=6).map(|n| match n {
-            4 => (node(n), peer(PeerState::Suspect)),
-            5 => (node(n), peer(PeerState::Dead)),
-            _ => (node(n), peer(PeerState::Alive)),
+            4 => (node(n), PeerState::Suspect),
+            5 => (node(n), PeerState::Dead),
+            _ => (node(n), PeerState::Alive),
         });
-        view.peers = alloc::sync::Arc::new(states.collect());
+        view.peers = states.collect();
         for (n, us) in [(2, 10), (3, 900), (4, 20), (6, 100)] {
             view.latency.sample(node(n), us);
         }

@@ -142,6 +142,11 @@ impl UpdateCall {
     }
 
     pub fn on(&mut self, input: Input<'_>, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
+        if let Stage::Setting(set) = &mut self.stage {
+            let progress = set.on(input, &mut self.update, presence, cx);
+            self.op = set.op;
+            return self.after_set(progress, presence, cx);
+        }
         let is_due = self.stage_ends_at() <= cx.now.tick;
         // The read shares its operation number with the probe. It goes first, so that the stage below sees
         // whether this input has ended it.
@@ -149,11 +154,6 @@ impl UpdateCall {
             self.overlap.on(&input, &self.update, cx);
         }
         match (&mut self.stage, input) {
-            (Stage::Setting(set), input) => {
-                let progress = set.on(input, &mut self.update, presence, cx);
-                self.op = set.op;
-                self.after_set(progress, presence, cx)
-            }
             (&mut Stage::Probing(node, _), Input::Answer(from, Attempt::PRESENCE, body))
                 if from.node == node =>
             {
@@ -316,6 +316,7 @@ impl UpdateCall {
         self.after_set(progress, presence, cx)
     }
 
+    #[inline]
     fn after_set(&mut self, progress: SetProgress, presence: &mut Presence, cx: &mut Cx<'_>) -> Next {
         let end = match progress {
             Progress::Wait => return Next::Wait,

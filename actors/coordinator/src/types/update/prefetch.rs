@@ -138,14 +138,13 @@ impl Prefetches {
     }
 
     pub fn step(&mut self, op: OpNumber, input: Input<'_>, cx: &mut Cx<'_>) {
-        let Some(prefetch) = self.table.get_mut(op) else { return };
+        let Some((prefetch, timer)) = self.table.get_with_timer(op) else { return };
         if prefetch.expires_at <= cx.now.tick {
             self.remove(op);
             return;
         }
         prefetch.on(input, cx);
-        let wakes_at = prefetch.wakes_at();
-        self.table.wake_by(op, wakes_at, cx.now.tick);
+        timer.wake_by(prefetch.wakes_at(), cx.now.tick);
     }
 
     fn remove(&mut self, op: OpNumber) -> Option<PrefetchedRead> {

@@ -98,7 +98,7 @@ enum Stage {
     /// The read has met its level.
     Read,
     /// The put, and the time at which it began.
-    Putting(Box<SetPut>, Tick),
+    Putting(SetPut, Tick),
 }
 
 /// Whether the update is one unconditional `Set`.
@@ -311,7 +311,7 @@ impl BlindSet {
             plan: update.write.clone(),
         };
         let (put, progress) = SetPut::start(validated, first, cx);
-        self.stage = Stage::Putting(Box::new(put), cx.now.tick);
+        self.stage = Stage::Putting(put, cx.now.tick);
         self.after_put(progress, update, cx)
     }
 

@@ -121,7 +121,7 @@ impl Minters for SetMinters {
 /// The put of a `Set`, in flight.
 #[derive(Debug)]
 pub(super) struct SetPut {
-    put: PutOperation<SetMinters>,
+    put: Box<PutOperation<SetMinters>>,
 }
 
 impl OpMachine for SetPut {
