@@ -100,7 +100,7 @@ impl KeyState {
     /// Combines both sides' versions of one request, unless it is superseded. Returns whether anything
     /// changed.
     fn join(&mut self, rid: RequestId, mut mine: Version, theirs: &Version, clashes: &mut usize) -> bool {
-        if self.is_superseded(&rid, &mine) {
+        if self.is_listed_as_superseded(&rid) {
             return true;
         }
         let mut changed = add_dots(&mut mine.dots, &theirs.dots);
@@ -115,7 +115,7 @@ impl KeyState {
                 changed = true;
             }
         }
-        // The chosen content may have the earlier timestamp.
+        // The copies may lie on both sides of the watermark, so it judges only the chosen one.
         if !self.is_below_watermark(&rid, &mine) {
             self.live.push((rid, mine));
         }
@@ -124,8 +124,11 @@ impl KeyState {
 
     /// Whether a version is recorded as superseded, or is below the blind-write watermark.
     fn is_superseded(&self, rid: &RequestId, version: &Version) -> bool {
-        self.is_below_watermark(rid, version)
-            || (!self.superseded.is_empty() && self.superseded.contains(rid.hash64()))
+        self.is_below_watermark(rid, version) || self.is_listed_as_superseded(rid)
+    }
+
+    fn is_listed_as_superseded(&self, rid: &RequestId) -> bool {
+        !self.superseded.is_empty() && self.superseded.contains(rid.hash64())
     }
 }
 

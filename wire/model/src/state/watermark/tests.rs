@@ -138,3 +138,20 @@ fn copy_with_an_earlier_timestamp_leaves_no_version_below_the_watermark() {
     assert_eq!(live(&late), [5]);
     assert_eq!(KeyState::decode(&late.encode()), Ok(late));
 }
+
+#[test]
+fn copy_above_the_watermark_survives_a_merge_in_either_order() {
+    // One request has reached two gateways, before and after a blind write.
+    let copy = |issued_ms| Write { issued: Hlc::from_ms(issued_ms), ..write(1, Supersedes::Nothing) };
+    let mut early = KeyState::default();
+    early.mint(actor(1), 1, &copy(3)).unwrap();
+    let mut late = KeyState::default();
+    late.mint(actor(2), 1, &write(5, Supersedes::Older)).unwrap();
+    late.mint(actor(2), 2, &copy(7)).unwrap();
+
+    let mut merged = early.clone();
+    assert!(merged.merge(&late).changed);
+    assert_eq!(live(&merged), [1, 5]);
+    late.merge(&early);
+    assert_eq!(late, merged);
+}
