@@ -63,7 +63,7 @@ fn add_version(
     // A known retry succeeds at any age, since nothing is minted for it.
     if state.has_seen(&write.rid, write.issued) {
         if !is_ordered {
-            check_superseded(state, write, max_drift_ms)?;
+            check_superseded(state, write, now, max_drift_ms)?;
         }
         return Ok(Minted::Known);
     }
@@ -73,6 +73,10 @@ fn add_version(
         // If the clocks were set back below the floor, a reissue at the current time would be too old again.
         let needs_later_time = !write.retry && floor.ms() >= now.wall_ms;
         return Err(if needs_later_time { Refusal::ClockBehind(floor) } else { Refusal::TooOld }.into());
+    }
+    // A blind write would leave cells and siblings with such a timestamp, although it must replace them.
+    if write.seen == Supersedes::Older && is_from_wrong_clock(state.newest(), write, now, max_drift_ms) {
+        return Err(Refusal::ClockBehind(state.newest()).into());
     }
     let (token_counter, token_time) = match &write.seen {
         Supersedes::Token { context, clocks, .. } => (context.get(&author), clocks.newest),
@@ -100,16 +104,28 @@ fn check_order(state: &KeyState, write: &Write) -> Result<(), Refusal> {
     if write.retry || state.can_order(stamp) { Ok(()) } else { Err(Refusal::ClockBehind(state.newest())) }
 }
 
-/// Checks a first attempt that is older than the key's latest blind write.
+/// Checks a write that is older than the key's latest blind write.
 ///
-/// Normally the two were concurrent, and the attempt counts as superseded. If it is much older, or the same
-/// client issued it later, that client's clock is wrong and it must issue the write again.
-fn check_superseded(state: &KeyState, write: &Write, max_drift_ms: u64) -> Result<(), Refusal> {
+/// Normally the two were concurrent, and the write counts as superseded. If a first attempt is much older, or
+/// the same client issued it later, that client's clock is wrong and it must issue the write again. A retry
+/// may be of any age. If it is refused, its outcome is *unknown*.
+fn check_superseded(state: &KeyState, write: &Write, now: Now, max_drift_ms: u64) -> Result<(), Refusal> {
     let Some(blind) = state.watermark() else { return Ok(()) };
-    if write.retry || state.knows(&write.rid) {
+    if state.knows(&write.rid) {
         return Ok(());
     }
-    let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
-    let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
-    if is_much_older || was_issued_later { Err(Refusal::ClockBehind(blind.issued)) } else { Ok(()) }
+    let is_behind = if write.retry {
+        is_from_wrong_clock(blind.issued, write, now, max_drift_ms)
+    } else {
+        let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
+        let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
+        is_much_older || was_issued_later
+    };
+    if is_behind { Err(Refusal::ClockBehind(blind.issued)) } else { Ok(()) }
+}
+
+/// Whether a stored timestamp is far ahead of both `write` and the clock. It then does not show that its own
+/// write was the later one.
+fn is_from_wrong_clock(stored: Hlc, write: &Write, now: Now, max_drift_ms: u64) -> bool {
+    stored.ms() > write.issued.ms().max(now.wall_ms).saturating_add(max_drift_ms)
 }

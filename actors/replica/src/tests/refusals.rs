@@ -147,6 +147,19 @@ fn keys_stay_writable_after_the_clocks_were_set_back_below_the_gc_floor() {
 }
 
 #[test]
+fn blind_write_is_refused_below_a_sibling_with_a_future_timestamp() {
+    let mut bench = Bench::new();
+    let ahead = Write { issued: Hlc::from_ms(WALL_MS + 3_600_000), ..write(1, "a", Supersedes::Nothing) };
+    let mut state = KeyState::default();
+    state.mint(actor(2, 77), 1, &ahead).unwrap();
+    bench.store("k", &state);
+    assert_refused(bench.mint("k", write(2, "b", Supersedes::Older)), Refusal::ClockBehind(ahead.issued));
+
+    let reissued = Write { issued: ahead.issued.tick(0), ..write(3, "b", Supersedes::Older) };
+    assert_eq!(values(&bench.minted("k", reissued).1), ["b"]);
+}
+
+#[test]
 fn a_key_with_a_future_timestamp_stays_writable() {
     let mut bench = Bench::new();
     // The writer's clock was an hour ahead.
@@ -156,16 +169,21 @@ fn a_key_with_a_future_timestamp_stays_writable() {
     state.mint(actor(2, 77), 1, &ahead).unwrap();
     bench.store("k", &state);
     assert_refused(bench.mint("k", write(2, "b", Supersedes::Older)), Refusal::ClockBehind(ahead.issued));
-    // A retry may have been minted before that write, so it counts as superseded.
-    let (_, answers) = bench.mint("k", Write { retry: true, ..write(2, "b", Supersedes::Older) });
-    assert_eq!(answers.len(), 1);
-    assert_eq!(
-        values(&bench.minted("k", Write { retry: true, ..write(2, "b", Supersedes::Older) }).1),
-        ["a"]
-    );
+    // An acknowledgement would lose this retry if its first attempt has never arrived.
+    let retry = Write { retry: true, ..write(2, "b", Supersedes::Older) };
+    assert_refused(bench.mint("k", retry), Refusal::ClockBehind(ahead.issued));
     let mut newer_write = write(3, "b", Supersedes::Older);
     newer_write.issued = Hlc::from_ms(ahead.issued.ms() + 1);
     assert_eq!(values(&bench.minted("k", newer_write).1), ["b"]);
+}
+
+#[test]
+fn late_retry_counts_as_superseded_if_the_clocks_are_right() {
+    let mut bench = Bench::new();
+    bench.minted("k", write(2, "new", Supersedes::Older));
+    let issued = Hlc::from_ms(WALL_MS - 5000);
+    let retry = Write { issued, retry: true, ..write(1, "old", Supersedes::Older) };
+    assert_eq!(values(&bench.minted("k", retry).1), ["new"]);
 }
 
 #[test]

@@ -32,8 +32,8 @@ pub enum SetOrder {
     /// The key's executor orders it, like every other command.
     #[default]
     Executor,
-    /// Its timestamp orders it, like a put without a context. It takes one round trip, but can lose to an
-    /// earlier write through a node with a fast clock.
+    /// Its timestamp orders it, like a put without a context. It needs no read, but can lose to an earlier
+    /// write through a node with a fast clock.
     Timestamp,
 }
 
