@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub const RUN_VERSION: u8 = 0x82;
 /// Most messages in one run.
 const MESSAGES_MAX: usize = 256;
-/// A run of this size takes no further message, since the receiver handles none until all have arrived.
+/// Only a run of one message is larger, since the receiver handles no message until all have arrived.
 const FULL_BYTES: usize = 4096;
 
 /// The fields that the messages of a run share.
@@ -97,8 +97,9 @@ impl RunEncoder {
         put_varint(&mut self.bytes, envelope.deadline.since_us(now));
         let written = self.serialize(&envelope.body);
         let length = self.bytes.len() - run.start - LENGTH_BYTES;
+        let length_max = if run.messages == 0 { LANE_FRAME_BYTES_MAX - LENGTH_BYTES } else { FULL_BYTES };
         let checked = written.and_then(|()| match u32::try_from(length) {
-            Ok(prefix) if length + LENGTH_BYTES <= LANE_FRAME_BYTES_MAX => Ok(prefix),
+            Ok(prefix) if length <= length_max => Ok(prefix),
             Ok(_) | Err(_) => Err(FrameError::TooLong(length)),
         });
         let prefix = checked.inspect_err(|_| self.bytes.truncate(end))?;

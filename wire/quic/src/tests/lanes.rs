@@ -70,6 +70,20 @@ async fn node_may_not_send_client_requests_or_address_sessions() {
 }
 
 #[tokio::test]
+async fn denied_request_affects_no_other_of_its_batch() {
+    let (a, b) = pair().await;
+    let denied = crate::tests::samples::with(a.request(b.id, 2, 10), super::harness::put(b"v".to_vec()));
+    a.handle.send(vec![a.request(b.id, 1, 10), denied, a.request(b.id, 3, 10)]);
+    a.sink.until(|events| events.answers.len() == 3).await;
+    a.sink.inspect(|events| {
+        for (_, answer) in &events.answers {
+            assert_eq!(answer.body == Body::Refused(Refusal::NotAllowed), answer.op.seq == 2);
+        }
+    });
+    assert_eq!(b.sink.inspect(|events| events.requests), 2);
+}
+
+#[tokio::test]
 async fn sender_is_taken_from_the_certificate_not_the_frame() {
     let (a, b) = pair().await;
     let mut forged = a.request(b.id, 1, 10);

@@ -87,6 +87,11 @@ fn full_run_takes_no_further_message() {
 }
 
 #[test]
+fn large_message_does_not_hold_back_the_small_ones_before_it() {
+    assert_eq!(run_lengths(&[durable(1), durable(2), state(FULL_BYTES), durable(3)]), [2, 1, 1]);
+}
+
+#[test]
 fn message_that_fits_no_lane_leaves_the_others_intact() {
     let mut encoder = RunEncoder::with_capacity(0);
     encoder.push(&durable(1), NOW).unwrap();
