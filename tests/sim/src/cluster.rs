@@ -22,6 +22,7 @@ use crate::profile::{Kind, Profile};
 use crate::recorder::{Recorder, TraceEvent};
 use crate::rng::SimRng;
 use crate::subscribers::Gateways;
+use crate::transport::batches::Batches;
 use crate::{Options, setup};
 use anser_machine::Fact;
 use anser_proto::Version;
@@ -55,6 +56,7 @@ pub(crate) struct Cluster {
     pub oracle: Oracle,
     pub nodes: Vec<Node>,
     pub network: Network,
+    pub batches: Batches,
     pub wan: Wan,
     pub gateways: Gateways,
     pub callers: Callers,
@@ -171,6 +173,7 @@ impl Cluster {
             nodes.iter().map(dc_of).chain(clients.iter().chain(&readers).map(|client| client.dc)).collect();
         Cluster {
             network: Network::new(SimRng::new(seed, "network"), ends, profile.loss, profile.late),
+            batches: Batches::new(SimRng::new(seed, "batches")),
             wan: if profile.has_links { Wan::limited(SimRng::new(seed, "wan"), dcs) } else { Wan::default() },
             initialized: nodes.iter().map(|node| record.entry(&node.id()).is_none()).collect(),
             oracle: Oracle::new(record, profile.keys, nodes.iter().map(Node::id).collect()),

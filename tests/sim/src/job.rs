@@ -14,6 +14,8 @@ use bytes::Bytes;
 pub(crate) enum Job {
     /// A frame arrives at a node.
     Frame { from: usize, to: usize, boot: u32, bytes: Bytes },
+    /// A batch may have collected its messages.
+    BatchDeparts { from: usize, to: usize },
     /// A link between data centres is free for its next packet.
     Link(LinkId),
     /// A replication backlog may have stopped arriving at a node.
@@ -123,6 +125,7 @@ impl Job {
             Job::Quarantine { node, .. } => (16, *node, &[]),
             Job::RemovalExpires(_) => (17, 0, &[]),
             Job::Hook { node, .. } => (26, *node, &[]),
+            Job::BatchDeparts { to, .. } => (28, *to, &[]),
             Job::Link((from, to)) => (18, from * 8 + to, &[]),
             Job::BacklogEnds { node, .. } => (19, *node, &[]),
             Job::Strike { node, .. } => (20, *node, &[]),

@@ -66,6 +66,9 @@ pub struct Options {
     /// Check on a twin of each machine that early and repeated timeout calls have no effect.
     #[arg(long)]
     pub eager_timers: bool,
+    /// Send the messages between nodes in batches of random sizes, which arrive or are lost as a whole.
+    #[arg(long)]
+    pub batches: bool,
     /// Run N coordinators in each node, instead of one.
     #[arg(long, value_name = "N", value_parser = args::parse_coordinators)]
     pub coordinators: Option<anser_coordinator::CoordinatorPool>,
@@ -98,6 +101,9 @@ impl std::fmt::Display for Options {
         if !self.skip.is_empty() {
             let skip: Vec<String> = self.skip.iter().map(u64::to_string).collect();
             write!(f, " --skip {}", skip.join(","))?;
+        }
+        if self.batches {
+            f.write_str(" --batches")?;
         }
         if self.lying_disks {
             f.write_str(" --lying-disks")?;

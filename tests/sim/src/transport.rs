@@ -3,6 +3,7 @@
 
 mod admission;
 pub(crate) mod backlog;
+pub(crate) mod batches;
 mod slow_link;
 #[cfg(test)]
 mod tests;
@@ -19,6 +20,7 @@ use crate::network::MessageFate;
 use crate::node::Node;
 use crate::operator::{self, OPERATOR};
 use crate::recorder::{Injected, Situation, TraceEvent};
+use anser_proto::frame::run;
 use anser_proto::indirect::Content;
 use anser_proto::quorum::sync::{PAGE_NOTICE_INTERVAL_MS, SyncReply};
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
@@ -165,10 +167,14 @@ pub(crate) fn propagate(
     if !cluster.nodes[to].up {
         return false;
     }
+    let is_batched = batches::applies(cluster, from, to, envelope);
     let delivery = cluster.network.pass(from, to, envelope.body.class(), may_duplicate(&envelope.body));
     let MessageFate::Arrives { us, again_us, late } =
         faults.write.delay(cluster, from, to, envelope, delivery)
     else {
+        if is_batched {
+            cluster.batches.lose(from, to);
+        }
         cluster.recorder.count_fault(Injected::Lost);
         return false;
     };
@@ -187,18 +193,38 @@ pub(crate) fn propagate(
         cluster.recorder.count_fault(Injected::Duplicated);
         cluster.schedule.after(us + extra_us, Job::Frame { from, to, boot, bytes: bytes.clone() });
     }
+    // A fault that delays one message keeps it out of the batch.
+    if is_batched && extra_us == 0 && batches::add(cluster, from, to, envelope, now, us) {
+        return true;
+    }
     cluster.schedule.after(us + extra_us, Job::Frame { from, to, boot, bytes });
     true
 }
 
-/// Decodes, authorizes and delivers a frame that arrives at a node.
+/// Decodes a frame that arrives at a node, and receives its messages.
 pub(crate) fn arrive(cluster: &mut Cluster, faults: &mut Faults, from: usize, to: usize, bytes: &[u8]) {
-    let at = cluster.now();
+    let now = cluster.nodes[to].tick(cluster.now());
     let me = cluster.nodes[to].id();
     // A client's session has the ID of the node that it is connected to.
     let sender = cluster.nodes.get(from).map_or(me, |node| node.id());
-    let envelope = frame::decode(bytes, sender, me, cluster.nodes[to].tick(at));
-    let envelope = envelope.expect("a machine's message decodes");
+    if run::is_run(bytes) {
+        let mut messages = Vec::new();
+        run::decode(bytes, sender, me, now, &mut messages).expect("a machine's messages decode");
+        let boot = cluster.nodes[to].boot;
+        for envelope in messages {
+            // A fault may strike at any message.
+            if cluster.nodes[to].boot == boot {
+                receive(cluster, faults, from, to, envelope);
+            }
+        }
+        return;
+    }
+    let envelope = frame::decode(bytes, sender, me, now).expect("a machine's message decodes");
+    receive(cluster, faults, from, to, envelope);
+}
+
+/// Authorizes and delivers a message from another endpoint.
+fn receive(cluster: &mut Cluster, faults: &mut Faults, from: usize, to: usize, envelope: Envelope) {
     cluster.recorder.log(|| {
         format!(
             "{} -> node {to}: {}",

@@ -11,7 +11,7 @@ use crate::kernel::{MS, SECOND};
 use crate::profile::Profile;
 use crate::recorder::{Invariant, Situation};
 use crate::rng::SimRng;
-use crate::transport::{self, backlog, wan};
+use crate::transport::{self, backlog, batches, wan};
 use crate::workloads::{Workloads, sampling, site_rounds};
 use crate::{Options, gateways};
 
@@ -104,6 +104,7 @@ impl World {
         let World { cluster, faults, host, workloads } = self;
         match job {
             Job::Frame { from, to, bytes, .. } => transport::arrive(cluster, faults, from, to, &bytes),
+            Job::BatchDeparts { from, to } => batches::depart_if_due(cluster, from, to),
             Job::Link(id) => wan::wake_link(cluster, faults, id),
             Job::BacklogEnds { node, .. } => backlog::end_backlog_if_quiet(cluster, node),
             Job::Mail { node, actor, mail, .. } => host.deliver_mail(cluster, faults, node, actor, mail),
