@@ -154,6 +154,23 @@ impl Coordinator {
 
     #[inline]
     fn on_message(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
+        let Envelope { from, op, .. } = envelope;
+        match envelope.body {
+            Body::Replicated(ReplicaReply::DurableAll { seqs }) => {
+                for seq in seqs {
+                    let durable = Body::Replicated(ReplicaReply::Durable);
+                    self.on_answer(from, OpId { seq, ..op }, durable, now, out);
+                }
+            }
+            Body::Replicated(_) | Body::ForwardPutReply(_) | Body::Blocked | Body::Refused(_) => {
+                self.on_answer(from, op, envelope.body, now, out);
+            }
+            _ => self.on_request(now, envelope, out),
+        }
+    }
+
+    /// Handles a request, or a message between the channels of two nodes.
+    fn on_request(&mut self, now: Now, envelope: Envelope, out: &mut Outbox) {
         let Envelope { from, op, ring_version, deadline, body, .. } = envelope;
         let requester = Requester {
             address: from,
@@ -202,18 +219,6 @@ impl Coordinator {
             }
             (_, Body::ChannelReply(reply)) => {
                 self.channels.on_reply(from.node, &reply, &mut Cx { view: &mut self.view, now, out });
-            }
-            (_, Body::Replicated(ReplicaReply::DurableAll { seqs })) => {
-                for seq in seqs {
-                    let durable = Body::Replicated(ReplicaReply::Durable);
-                    self.on_answer(from, OpId { seq, ..op }, durable, now, out);
-                }
-            }
-            (
-                _,
-                body @ (Body::Replicated(_) | Body::ForwardPutReply(_) | Body::Blocked | Body::Refused(_)),
-            ) => {
-                self.on_answer(from, op, body, now, out);
             }
             (_, body) if body.is_request() => requester.refuse(Refusal::NotAllowed, &self.view, out),
             _ => {}

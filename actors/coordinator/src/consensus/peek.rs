@@ -66,7 +66,7 @@ impl Peek {
             answer_by,
             wanted: BTreeMap::new(),
             pages: PageMap::default(),
-            unasked: candidates(cx.view, &target.plan).into(),
+            unasked: candidates(cx.view, &target.plan).into_iter().collect(),
             target,
             awaited: 0,
             hedge_at: answer_by,

@@ -27,7 +27,6 @@ use crate::quorum::timers::{OpNumber, earlier, take_due};
 use crate::quorum::view::{Attempt, RequestHeader, View};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
-use alloc::vec::Vec;
 use anser_model::ring::DcName;
 use anser_model::{GcGeneration, Key, KeyspaceId, NodeId, PartitionId, Requirement};
 use anser_proto::client::Failure;
@@ -38,7 +37,7 @@ pub(crate) use copy::CopyOperation;
 pub(crate) use finish::{ReadResult, Stamps};
 use repair::ReadRepair;
 use requests::ReadRequests;
-use selection::{arrange_from, candidates, probe_target};
+use selection::{Candidates, arrange_from, candidates, probe_target};
 
 /// The information that a read must obtain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,7 +68,7 @@ pub(crate) struct QuorumRead {
     /// Whether a replica has answered that it does not serve the key.
     is_declined: bool,
     stamps: Stamps,
-    candidates: Vec<NodeId>,
+    candidates: Candidates,
     /// Index of the next candidate to ask.
     next: usize,
     requests: ReadRequests,
@@ -111,7 +110,7 @@ impl QuorumRead {
             first: None,
             is_declined: false,
             stamps: Stamps::default(),
-            candidates: Vec::new(),
+            candidates: Candidates::new(),
             next: 0,
             requests: ReadRequests::default(),
             answers: ReadAnswers::default(),

@@ -127,6 +127,7 @@ impl View {
     }
 
     /// A node's gossip state. A member that gossip has not reported yet counts as suspect.
+    #[inline]
     fn gossip_state(&self, node: &NodeId) -> PeerState {
         if *node == self.config.me {
             return PeerState::Alive;
@@ -219,6 +220,7 @@ impl View {
     }
 
     /// Sends a request to a node's replica actor.
+    #[inline]
     pub fn ask(&self, node: NodeId, header: RequestHeader, request: ReplicaRequest, out: &mut Outbox) {
         let slot = u32::from(request.partition().0);
         let to = Address { node, role: Role::Replica, slot };

@@ -327,6 +327,9 @@ impl QuorumWrite {
         // Once the anchor has the state, any other replica that loses it can be rebuilt from there.
         if self.anchor.take_if(|anchor| self.acks.has(anchor)).is_some() {
             self.replicate(None, cx);
+        } else if self.awaits_silent && self.acks.count() < self.need().map_or(0, Requirement::total) {
+            // The level is not met yet, and an acknowledgement cannot have put it out of reach.
+            return Progress::Wait;
         }
         self.judge(cx)
     }

@@ -163,6 +163,7 @@ impl<C: Routed, W: Worker<C>> CallDispatcher<C, W> {
     }
 
     /// Answers or reroutes the returned calls. This ends, because the attempts of a call are bounded.
+    #[inline]
     pub fn resume_returned(&mut self, cx: &mut Cx<'_>) {
         self.returned.reverse();
         while let Some((mut call, result)) = self.returned.pop() {

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{GcGeneration, KeyState, NodeId, Requirement};
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 #[derive(Debug)]
 struct Answer {
@@ -28,9 +29,9 @@ pub(crate) enum ReadChoice {
     Finish,
 }
 
-/// The answers to one read, at most one per replica.
+/// The answers to one read, at most one per replica. Those of a healthy read need no allocation.
 #[derive(Debug, Default)]
-pub(crate) struct ReadAnswers(Vec<Answer>);
+pub(crate) struct ReadAnswers(SmallVec<[Answer; 2]>);
 
 /// The merge of all full states.
 #[derive(Debug)]

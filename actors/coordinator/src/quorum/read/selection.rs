@@ -9,8 +9,11 @@ use anser_proto::Tick;
 use anser_proto::quorum::gossip::PeerState;
 use smallvec::SmallVec;
 
+/// The nodes that a read may ask. With the usual replication factor, they need no allocation.
+pub(crate) type Candidates = SmallVec<[NodeId; 3]>;
+
 /// The live replicas, best first: the local one, then by gossip state, data centre and latency.
-pub(crate) fn candidates(view: &View, plan: &Plan) -> Vec<NodeId> {
+pub(crate) fn candidates(view: &View, plan: &Plan) -> Candidates {
     let me = view.config.me;
     let mut ranked = SmallVec::<[_; 6]>::new();
     for replica in &plan.replicas {
@@ -46,7 +49,7 @@ pub(crate) fn arrange_from(
     first: Option<NodeId>,
     need: &Requirement,
     fallbacks: &FallbackNodes,
-    candidates: &mut Vec<NodeId>,
+    candidates: &mut [NodeId],
 ) -> usize {
     let Some(first) = first else { return arrange(need, fallbacks, candidates) };
     candidates.sort_by_key(|node| *node != first);
@@ -55,7 +58,7 @@ pub(crate) fn arrange_from(
 }
 
 /// Moves a minimal set of candidates that meets `need` to the front, and returns its size.
-pub(crate) fn arrange(need: &Requirement, fallbacks: &FallbackNodes, candidates: &mut Vec<NodeId>) -> usize {
+pub(crate) fn arrange(need: &Requirement, fallbacks: &FallbackNodes, candidates: &mut [NodeId]) -> usize {
     let meets = |nodes: &[NodeId]| fallbacks.meet(need, |node| nodes.contains(node));
     let Some(mut count) =
         (need.total()..=candidates.len()).find(|count| candidates.get(..*count).is_some_and(meets))
@@ -70,9 +73,10 @@ pub(crate) fn arrange(need: &Requirement, fallbacks: &FallbackNodes, candidates:
         let Some(first) = candidates.get(..count) else { break };
         let others: Vec<NodeId> =
             first.iter().enumerate().filter(|(i, _)| *i != at).map(|(_, node)| *node).collect();
-        if meets(&others) {
-            let superfluous = candidates.remove(at);
-            candidates.insert(count - 1, superfluous);
+        if meets(&others)
+            && let Some(rest) = candidates.get_mut(at..count)
+        {
+            rest.rotate_left(1);
             count -= 1;
         }
     }
@@ -110,7 +114,7 @@ mod tests {
             .map(|n| RoutedReplica { node: node(n), local: n != 2, is_incoming: false })
             .collect();
         let plan = Plan::of_replicas(Level::Quorum, replicas, Vec::new());
-        assert_eq!(candidates(&view, &plan), [1, 6, 3, 2, 4].map(node));
+        assert_eq!(*candidates(&view, &plan), [1, 6, 3, 2, 4].map(node));
     }
 
     #[test]
