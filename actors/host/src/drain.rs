@@ -42,7 +42,9 @@ impl ActorHost {
         while self.budget > 0 {
             let Some(event) = self.batch.next() else { break };
             self.taken += 1;
-            self.take(now, event);
+            if self.admit(now, &event) {
+                self.step(now, event);
+            }
             if stopwatch.after_step().is_some_and(|elapsed| self.turn_time + elapsed >= TURN_TIME_MAX) {
                 self.budget = 0;
             }
@@ -65,9 +67,9 @@ impl ActorHost {
         }
     }
 
-    /// Accounts for an event that leaves the mailbox, and handles it.
-    fn take(&mut self, now: Now, event: Event) {
-        if let Event::Message(envelope) = &event {
+    /// Accounts for an event that leaves the mailbox. Returns whether the machine must handle it.
+    fn admit(&mut self, now: Now, event: &Event) -> bool {
+        if let Event::Message(envelope) = event {
             match kind_of(&envelope.body) {
                 MessageKind::Urgent => self.freed.urgent += 1,
                 MessageKind::Gossip => self.freed.gossip += 1,
@@ -78,14 +80,14 @@ impl ActorHost {
                     self.out.send(envelope.refusal(Refusal::Busy));
                     self.done = self.out.len();
                     self.budget = self.budget.saturating_sub(1);
-                    self.meter.note(meter::kind(&event));
-                    return;
+                    self.meter.note(meter::kind(event));
+                    return false;
                 }
                 MessageKind::Request if !envelope.body.holds_capacity() => self.free_request(envelope),
                 MessageKind::Request => self.inflight.note(envelope, self.shared.admission.charge(envelope)),
             }
         }
-        self.step(now, event);
+        true
     }
 
     fn free_request(&mut self, request: &Envelope) {
@@ -121,6 +123,7 @@ impl ActorHost {
         }
     }
 
+    #[inline]
     fn handle_event(&mut self, now: Now, event: Event) {
         self.meter.note(meter::kind(&event));
         if let Some(machine) = &mut self.machine {

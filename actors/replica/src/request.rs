@@ -108,7 +108,7 @@ impl ShardRequests {
                 return self.scans.on_request(shard, now, request, out);
             }
             ReplicaRequest::ReadRange { gc_generation, range, except, .. } => {
-                let filter = PageFilter::Range { range, except: except.into_iter().collect() };
+                let filter = PageFilter::Range { range: *range, except: except.into_iter().collect() };
                 let request = PageRequest::new(requester, gc_generation, filter);
                 return self.scans.on_request(shard, now, request, out);
             }

@@ -31,6 +31,7 @@ mod window;
 pub use sharing::partners;
 
 use crate::context::{Context, SyncRequester, syncer_of};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -328,7 +329,7 @@ impl AntiEntropy {
             reply.keys += totals.keys;
             reply.bytes += totals.bytes;
         }
-        Outcome::Repair(reply)
+        Outcome::Repair(Box::new(reply))
     }
 
     /// Sends the next batch of roots to each peer whose comparison is due.

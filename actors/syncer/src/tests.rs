@@ -234,7 +234,7 @@ fn repair(syncer: &mut Syncer, ms: u64, begin: bool, event: Option<Event>) -> (V
     let is_reply = |sent: &mut Envelope| matches!(sent.body, Body::ClientReply(_));
     let reply = sent.extract_if(.., is_reply).next();
     match reply.map(|sent| sent.body) {
-        Some(Body::ClientReply(ClientReply { outcome: Outcome::Repair(reply), .. })) => (sent, reply),
+        Some(Body::ClientReply(ClientReply { outcome: Outcome::Repair(reply), .. })) => (sent, *reply),
         other => panic!("{other:?}"),
     }
 }

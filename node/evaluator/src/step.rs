@@ -24,7 +24,7 @@ pub enum KeyStep {
         combine: Combine,
     },
     /// See [`Action::Pop`].
-    Pop(Pop),
+    Pop(Box<Pop>),
     /// See [`Action::StreamRead`].
     StreamRead(Box<StreamRead>),
     /// See [`Action::Compound`].

@@ -101,7 +101,7 @@ impl Client {
     pub async fn cluster(&self) -> Result<ClusterReply, ClusterError> {
         let order = route::any_order(&self.shared.view(), &mut self.shared.random());
         match self.describe(&order, ClientRequest::DescribeCluster).await? {
-            Outcome::Cluster(reply) => Ok(reply),
+            Outcome::Cluster(reply) => Ok(*reply),
             other => Err(GetError::Nonsense(format!("{other:?}")).into()),
         }
     }

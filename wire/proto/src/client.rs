@@ -173,13 +173,13 @@ pub enum Outcome {
     /// The reply to [`ClientRequest::DescribeRing`].
     Ring(RingReply),
     /// The reply to [`ClientRequest::DescribeCluster`].
-    Cluster(ClusterReply),
+    Cluster(Box<ClusterReply>),
     /// The request did not succeed. The [`Failure`] states whether it may have had an effect.
     Failed(Failure),
     /// The reply to [`ClientRequest::DescribeDifferences`].
     Differences(DifferencesReply),
     /// The reply to [`ClientRequest::Repair`].
-    Repair(RepairReply),
+    Repair(Box<RepairReply>),
     /// The reply to [`ClientRequest::DescribeKeyspaces`].
     Keyspaces(Vec<Keyspace>),
     /// The reply to [`ClientRequest::DescribeRecord`]: the newest ring record, encoded, without its access

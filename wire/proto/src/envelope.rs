@@ -57,7 +57,7 @@ pub struct Envelope {
 
 // An envelope is moved about a dozen times, and is as large as the largest message, so large fields are
 // boxed.
-const _: () = assert!(size_of::<Envelope>() <= 208);
+const _: () = assert!(size_of::<Envelope>() <= 176);
 
 /// Removes and returns the messages that `is_taken` selects. It sees each once, in order.
 ///

@@ -86,7 +86,7 @@ pub enum ReplicaRequest {
         /// The partition's GC generation on the requester.
         gc_generation: GcGeneration,
         /// The keys to read.
-        range: KeyRange,
+        range: Box<KeyRange>,
         /// The low 64 bits of the requester's [fingerprints](anser_model::merkle::Fingerprint) in the range,
         /// in key order. States that match one are omitted. At most [`FINGERPRINTS_MAX`].
         except: Vec<u64>,

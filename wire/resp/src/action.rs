@@ -38,7 +38,7 @@ pub enum Action {
         combine: Combine,
     },
     /// A pop from the first of several keys that exists.
-    Pop(Pop),
+    Pop(Box<Pop>),
     /// `XREAD` or `XREADGROUP`.
     StreamRead(Box<StreamRead>),
     /// A request that is atomic across several keys.

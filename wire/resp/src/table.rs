@@ -57,10 +57,11 @@ pub(crate) fn specs() -> impl Iterator<Item = &'static Spec> {
 fn entry(parts: &[&[u8]]) -> Option<CommandEntry> {
     let mut name = [0; NAME_BYTES_MAX];
     let mut length = 0;
-    for byte in parts.iter().copied().flatten() {
-        *name.get_mut(length)? = byte.to_ascii_lowercase();
-        length += 1;
+    for part in parts {
+        name.get_mut(length..length + part.len())?.copy_from_slice(part);
+        length += part.len();
     }
+    name.make_ascii_lowercase();
     INDEX.get(name.get(..length)?).copied()
 }
 

@@ -265,6 +265,7 @@ impl RingProposer<'_> {
         }
         match (vote, &mut attempt.phase) {
             (Gossip::Promised { ballot, accepted }, Phase::Prepare(highest)) if ballot == attempt.ballot => {
+                let accepted = accepted.map(|accepted| *accepted);
                 // If a record is decided already, it is the one with the highest ballot in any quorum.
                 if accepted.as_ref().map(|(ballot, _)| ballot) > highest.as_ref().map(|(ballot, _)| ballot) {
                     *highest = accepted;

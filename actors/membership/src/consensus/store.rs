@@ -5,6 +5,7 @@
 
 use crate::context::{Context, ReplyTo};
 use crate::slots::{BadSlot, RingSlot};
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use anser_machine::SlotName;
@@ -106,7 +107,7 @@ impl RingStore {
     /// Saves a promise to reject lower ballots, and sends it with the proposal that was accepted last.
     pub fn promise(&mut self, cx: &mut Context, to: ReplyTo, ballot: RingBallot) {
         self.slot.promised = Some(ballot);
-        let vote = Gossip::Promised { ballot, accepted: self.slot.accepted.clone() };
+        let vote = Gossip::Promised { ballot, accepted: self.slot.accepted.clone().map(Box::new) };
         self.save(cx, AfterSave::Vote { to, vote });
     }
 

@@ -137,7 +137,7 @@ impl Components {
             (ClientRequest::DescribeRing, Some(record)) => Outcome::Ring(self.describe_ring(cx, &record)),
             (ClientRequest::DescribeRecord, Some(record)) => Outcome::Record(record.redacted().encode()),
             (ClientRequest::DescribeCluster, Some(record)) => {
-                Outcome::Cluster(self.describe_cluster(cx, &record))
+                Outcome::Cluster(Box::new(self.describe_cluster(cx, &record)))
             }
             (ClientRequest::DescribeKeyspaces, Some(record)) => {
                 Outcome::Keyspaces(record.keyspace_definitions())

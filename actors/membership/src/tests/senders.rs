@@ -72,7 +72,9 @@ fn every_kind(record: &Record) -> Vec<Gossip> {
             Gossip::PushRing { .. } => Gossip::QueryClock,
             Gossip::QueryClock => Gossip::QueryClockReply { wall_ms: 1, cluster: Version::NEWEST },
             Gossip::QueryClockReply { .. } => Gossip::Prepare { ring_version, ballot },
-            Gossip::Prepare { .. } => Gossip::Promised { ballot, accepted: Some((ballot, record.encode())) },
+            Gossip::Prepare { .. } => {
+                Gossip::Promised { ballot, accepted: Some(Box::new((ballot, record.encode()))) }
+            }
             Gossip::Promised { .. } => Gossip::Accept { ballot, record: record.encode() },
             Gossip::Accept { .. } => Gossip::Accepted { ballot },
             Gossip::Accepted { .. } => Gossip::BallotRejected { by: ballot },

@@ -210,7 +210,12 @@ fn a_range_read_omits_keys_with_excluded_fingerprints() {
             after: None,
             until: None,
         };
-        let request = ReplicaRequest::ReadRange { partition, gc_generation: GcGeneration(0), range, except };
+        let request = ReplicaRequest::ReadRange {
+            partition,
+            gc_generation: GcGeneration(0),
+            range: Box::new(range),
+            except,
+        };
         let (_, answers) = bench.ask(Header { from: 2, role: Role::Replica, ..Header::default() }, request);
         match answers.into_iter().next() {
             Some((_, Body::Replicated(ReplicaReply::Range { entries, more: None }))) => entries,

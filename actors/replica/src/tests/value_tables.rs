@@ -105,7 +105,7 @@ impl Fixture {
         let request = ReplicaRequest::ReadRange {
             partition: self.bench.place(&key("k")).partition,
             gc_generation: GcGeneration(0),
-            range: KeyRange { keyspace: KEYSPACE, from: 0, to: u32::MAX, after: None, until: None },
+            range: Box::new(KeyRange { keyspace: KEYSPACE, from: 0, to: u32::MAX, after: None, until: None }),
             except: is_known.then_some(known).into_iter().collect(),
         };
         self.bench.ask(Header { from: 2, role: Role::Replica, ..Header::default() }, request).1

@@ -59,7 +59,8 @@ fn a_lost_replica_lists_its_keys_only_to_itself() {
         until: None,
     };
     let KeyLocation { partition, gc_generation, .. } = bench.place(&key("k"));
-    let request = ReplicaRequest::ReadRange { partition, gc_generation, range, except: Vec::new() };
+    let request =
+        ReplicaRequest::ReadRange { partition, gc_generation, range: Box::new(range), except: Vec::new() };
     let (seq, answers) = bench.ask(Header { from: 4, role: Role::Replica, ..Header::default() }, request);
     assert_eq!(answers, [(seq, refused(Refusal::Lost))]);
 }

@@ -16,6 +16,7 @@
 
 use crate::shard::Shard;
 use crate::shard::hashes::{UNKNOWN_HASH, children_of};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::Key;
 use anser_model::merkle::{FAN_OUT, MerkleTree, TreeId, short};
@@ -87,7 +88,7 @@ impl MerkleDiff {
         let read_range = |range: &KeyRange, except| ReplicaRequest::ReadRange {
             partition,
             gc_generation,
-            range: range.clone(),
+            range: Box::new(range.clone()),
             except,
         };
         Some(match self.query.as_ref()? {

@@ -155,7 +155,7 @@ async fn describe(
     let reply = connection.call(Role::Membership, request, STEP_TIMEOUT).await;
     connection.close();
     match reply.ok()? {
-        Body::ClientReply(ClientReply { outcome: Outcome::Cluster(cluster), .. }) => Some(cluster),
+        Body::ClientReply(ClientReply { outcome: Outcome::Cluster(cluster), .. }) => Some(*cluster),
         _ => None,
     }
 }

@@ -123,6 +123,7 @@ impl NodeProgress {
         self.is_unready = matches!(answer, Attempt::NotReady);
         match answer {
             Attempt::Done(Outcome::Repair(reply)) => {
+                let reply = *reply;
                 if !self.has_started {
                     self.first = reply.clone();
                 }

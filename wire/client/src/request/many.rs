@@ -12,6 +12,7 @@ use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::options::Options;
 use anser_model::Key;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -193,9 +194,9 @@ async fn run<I, T, F: Future<Output = Result<T>>>(
             match item.and_then(|item| given_up.clone().map_or(Ok(item), Err)) {
                 Ok(item) => {
                     let bytes = bytes_of(&item);
-                    let request = request(item);
                     in_flight_bytes += bytes;
-                    running.push(async move { (index, bytes, request.await) });
+                    // An `async` block would hold the large future twice.
+                    running.push(request(item).map(move |result| (index, bytes, result)));
                 }
                 Err(error) => results.push((index, Err(error))),
             }

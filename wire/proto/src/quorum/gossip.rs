@@ -90,7 +90,7 @@ pub enum Gossip {
         /// The ballot of the `Prepare`.
         ballot: RingBallot,
         /// The last ballot and encoded record that the sender accepted for this ring version.
-        accepted: Option<(RingBallot, Bytes)>,
+        accepted: Option<Box<(RingBallot, Bytes)>>,
     },
     /// Paxos phase 2a: asks a voter to accept a record.
     Accept {
@@ -281,7 +281,9 @@ impl Gossip {
         match self {
             Gossip::PushRing { records } => records.iter().map(Bytes::len).sum(),
             Gossip::PushRingDelta { delta, .. } => delta.size_bytes(),
-            Gossip::Accept { record, .. } | Gossip::Promised { accepted: Some((_, record)), .. } => {
+            Gossip::Accept { record, .. } => record.len(),
+            Gossip::Promised { accepted: Some(accepted), .. } => {
+                let (_, record) = &**accepted;
                 record.len()
             }
             Gossip::Probe { .. }

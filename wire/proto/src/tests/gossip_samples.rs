@@ -25,7 +25,10 @@ pub(super) fn gossip() -> Vec<Body> {
         Gossip::QueryClockReply { wall_ms: 1_700_000_000_000, cluster: Version::TWO },
         Gossip::Prepare { ring_version: RingVersion(2), ballot: ballot() },
         Gossip::Promised { ballot: ballot(), accepted: None },
-        Gossip::Promised { ballot: ballot(), accepted: Some((ballot(), Bytes::from_static(b"record"))) },
+        Gossip::Promised {
+            ballot: ballot(),
+            accepted: Some(Box::new((ballot(), Bytes::from_static(b"record")))),
+        },
         Gossip::Accept { ballot: ballot(), record: Bytes::from_static(b"record") },
         Gossip::Accepted { ballot: ballot() },
         Gossip::BallotRejected { by: ballot() },

@@ -116,7 +116,7 @@ fn key_range(after: Option<Key>) -> KeyRange {
 }
 
 fn read_range(after: Option<Key>, except: Vec<u64>) -> ReplicaRequest {
-    let range = key_range(after);
+    let range = Box::new(key_range(after));
     ReplicaRequest::ReadRange { partition: place().partition, gc_generation: GcGeneration(2), range, except }
 }
 
@@ -278,15 +278,15 @@ fn client_replies() -> Vec<Body> {
         Outcome::Put(PutReply { context: "AQID".into(), receipt: put }),
         Outcome::Get(GetReply { versions: vec![shown], context: "AQID".into(), receipt: get }),
         Outcome::Ring(RingReply { record: Bytes::from_static(b"r"), addresses: vec![(node(1), v6())] }),
-        Outcome::Cluster(cluster),
-        Outcome::Repair(RepairReply {
+        Outcome::Cluster(Box::new(cluster)),
+        Outcome::Repair(Box::new(RepairReply {
             left: vec![node(1)],
             away: vec![node(2)],
             compared: 512,
             keys: 3,
             bytes: 900,
             is_full: true,
-        }),
+        })),
         Outcome::Keyspaces(vec![Keyspace { ttl_ms: Some(300), ..Keyspace::first() }]),
         Outcome::Record(Bytes::from_static(b"r")),
         Outcome::WanLinks(vec![WanLinkReport {

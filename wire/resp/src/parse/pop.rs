@@ -29,7 +29,7 @@ impl PopType {
                 Command::SortedSet(SortedSetCommand::Length),
             ),
         };
-        Ok(Action::Pop(Pop { keys: keys(names)?, command, probe, blocking, is_nested }))
+        Ok(Action::Pop(Box::new(Pop { keys: keys(names)?, command, probe, blocking, is_nested })))
     }
 }
 

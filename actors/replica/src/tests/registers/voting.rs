@@ -93,7 +93,8 @@ fn pages_include_registers_without_a_value_once_they_are_synced() {
         bench.store("k", &state);
         let KeyLocation { partition, gc_generation, .. } = bench.place(&key("k"));
         let all = KeyRange { keyspace: KEYSPACE, from: 0, to: u32::MAX, after: None, until: None };
-        let request = ReplicaRequest::ReadRange { partition, gc_generation, range: all, except: Vec::new() };
+        let request =
+            ReplicaRequest::ReadRange { partition, gc_generation, range: Box::new(all), except: Vec::new() };
         assert_eq!(bench.ask(Header { role: Role::Replica, ..remote() }, request).1, []);
         assert_eq!(bench.ask_page("k", None).1, []);
         let entries = vec![bench.entry("k", &state)];

@@ -36,7 +36,10 @@ fn readers(bench: &Bench) -> Vec<(Role, ReplicaRequest)> {
     vec![
         (Role::Coordinator, ReplicaRequest::ReadState { place, key: key("k"), want: ReadMode::Full }),
         (Role::Replica, ReplicaRequest::ReadPage { partition, gc_generation, after: None }),
-        (Role::Replica, ReplicaRequest::ReadRange { partition, gc_generation, range, except: vec![] }),
+        (
+            Role::Replica,
+            ReplicaRequest::ReadRange { partition, gc_generation, range: Box::new(range), except: vec![] },
+        ),
         (Role::Coordinator, list(true)),
         (Role::Coordinator, list(false)),
         (Role::Coordinator, unedited),

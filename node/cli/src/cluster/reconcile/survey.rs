@@ -71,7 +71,7 @@ impl NodeSurvey {
                 let Body::ClientReply(ClientReply { outcome: Outcome::Cluster(view), .. }) = reply else {
                     return None;
                 };
-                Some(view)
+                Some(*view)
             });
         }
         let views = requests.join_all().await.into_iter().flatten();

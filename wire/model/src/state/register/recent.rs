@@ -77,6 +77,7 @@ impl RecentRequests {
         if record.replies.len() > RECENT_BYTES_MAX {
             return self.raise_horizons(record.issued, record.was_retry);
         }
+        self.records.reserve(size_of::<Record<'_>>() + record.replies.len());
         self.records.extend_from_slice(&record.hash.to_le_bytes());
         self.records.extend_from_slice(&record.issued.0.to_le_bytes());
         self.records.push(u8::from(record.was_retry));

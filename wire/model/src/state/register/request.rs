@@ -75,6 +75,7 @@ impl Request {
     }
 
     /// Whether the request never changes the key's register, and so may be repeated freely.
+    #[inline]
     pub fn is_read(&self) -> bool {
         self.extension.is_none() && self.commands.iter().all(Command::is_read)
     }

@@ -124,6 +124,7 @@ pub enum CommandFeature {
 
 impl Command {
     /// Whether the command never changes the key.
+    #[inline]
     pub fn is_read(&self) -> bool {
         matches!(table::properties(self).effect, Effect::Reads | Effect::Guards)
     }
