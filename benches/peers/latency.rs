@@ -8,6 +8,7 @@
 //!
 //! - `spread`: 64 clients have one connection each, and a third of them use each node. A lone client sends
 //!   each request to the next node.
+//! - `timestamp`: the `SET`s of `spread`, with `--set-order timestamp`.
 //! - `zones`: lone requests, with a round trip of 1 ms [between the servers](crate::network). Each request
 //!   goes to the next node, from a client beside that node. The SDK stays in the first zone. The group needs
 //!   root, `unshare`, `ip` and `/dev/net/tun`, and is skipped without them.
@@ -100,7 +101,11 @@ async fn deploy(group: &RowGroup, network: &Network, settings: &Settings) -> Vec
     for variant in &settings.variants {
         let deployment = match group.topology {
             Topology::Loopback => {
-                Deployment::Cluster(Cluster::Anser(Servers::start_with(variant.command(None))))
+                let servers = Servers::start_with(variant.command(None));
+                if group.has_timestamp_order {
+                    servers.order_sets_by_timestamp();
+                }
+                Deployment::Cluster(Cluster::Anser(servers))
             }
             Topology::Zones => Deployment::Zoned(ZonedNodes::start(variant, network).await),
         };

@@ -2,10 +2,10 @@
 //! available keyspace with Redis and Dynomite, and a linearizable keyspace with etcd.
 //!
 //! Run with `cargo measure peers`, optionally with the filter `available` or the name of one of its rows,
-//! `linearizable`, `throughput`, `failover`, `collections`, `overload`, `spread` or `zones`. Each part's
-//! module describes its method. Each store has three servers that sync their logs before replying, and
-//! acknowledges a put once two servers have it. Compare only ratios within one run; targets are printed but
-//! not enforced.
+//! `linearizable`, `throughput`, `failover`, `collections`, `overload`, `spread`, `timestamp` or `zones`.
+//! Each part's module describes its method. Each store has three servers that sync their logs before
+//! replying, and acknowledges a put once two servers have it. Compare only ratios within one run; targets are
+//! printed but not enforced.
 
 mod available;
 mod cluster;

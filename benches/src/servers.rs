@@ -48,9 +48,17 @@ impl Servers {
 
     /// Creates a linearizable keyspace.
     pub fn create_linearizable(&self, name: &str) {
-        let created =
-            self.command().args(["keyspace", "create", name, "--mode", "linearizable"]).output().unwrap();
-        assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+        self.run(&["keyspace", "create", name, "--mode", "linearizable"]);
+    }
+
+    /// Gives the default keyspace the timestamp order of `SET`.
+    pub fn order_sets_by_timestamp(&self) {
+        self.run(&["keyspace", "alter", "default", "--set-order", "timestamp"]);
+    }
+
+    fn run(&self, arguments: &[&str]) {
+        let output = self.command().args(arguments).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 
     /// The command line under benchmark, with this cluster's profile.

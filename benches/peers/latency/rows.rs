@@ -9,6 +9,8 @@ pub struct RowGroup {
     /// The number of strings, counters or hashes that a row chooses from.
     pub keys: u64,
     pub has_etcd: bool,
+    /// Whether Anser orders a `SET` by its timestamp, as Dynomite does. Only on loopback.
+    pub has_timestamp_order: bool,
     pub rows: &'static [LatencyRow],
 }
 
@@ -40,11 +42,12 @@ pub enum Action {
     SdkPut,
 }
 
-pub const GROUPS: [RowGroup; 2] = [
+pub const GROUPS: [RowGroup; 3] = [
     RowGroup {
         topology: Topology::Loopback,
         keys: 20_000,
         has_etcd: false,
+        has_timestamp_order: false,
         rows: &[
             row("spread/64/get", Action::Get, MANY_CLIENTS),
             row("spread/1/get", Action::Get, 1),
@@ -54,9 +57,17 @@ pub const GROUPS: [RowGroup; 2] = [
         ],
     },
     RowGroup {
+        topology: Topology::Loopback,
+        keys: 20_000,
+        has_etcd: false,
+        has_timestamp_order: true,
+        rows: &[row("timestamp/1/set", Action::Set, 1), row("timestamp/64/set", Action::Set, MANY_CLIENTS)],
+    },
+    RowGroup {
         topology: Topology::Zones,
         keys: 2_000,
         has_etcd: true,
+        has_timestamp_order: false,
         rows: &[
             row("zones/get", Action::Get, 1),
             row("zones/set", Action::Set, 1),
