@@ -121,7 +121,8 @@ fn check_superseded(state: &KeyState, write: &Write, now: Now, max_drift_ms: u64
         let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
         is_much_older || was_issued_later
     };
-    if is_behind { Err(Refusal::ClockBehind(blind.issued)) } else { Ok(()) }
+    // The reissued write must also follow the cells and versions above the watermark.
+    if is_behind { Err(Refusal::ClockBehind(state.newest())) } else { Ok(()) }
 }
 
 /// Whether a stored timestamp is far ahead of both `write` and the clock. It then does not show that its own

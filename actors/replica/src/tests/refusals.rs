@@ -160,6 +160,18 @@ fn blind_write_is_refused_below_a_sibling_with_a_future_timestamp() {
 }
 
 #[test]
+fn refusal_below_the_watermark_names_the_newest_timestamp() {
+    let mut bench = Bench::new();
+    let blind = Write { issued: Hlc::from_ms(WALL_MS + 3_600_000), ..write(1, "a", Supersedes::Older) };
+    let sibling = Write { issued: Hlc::from_ms(blind.issued.ms() + 5), ..write(2, "b", Supersedes::Nothing) };
+    let mut state = KeyState::default();
+    state.mint(actor(2, 77), 1, &blind).unwrap();
+    state.mint(actor(2, 77), 2, &sibling).unwrap();
+    bench.store("k", &state);
+    assert_refused(bench.mint("k", write(3, "c", Supersedes::Older)), Refusal::ClockBehind(sibling.issued));
+}
+
+#[test]
 fn a_key_with_a_future_timestamp_stays_writable() {
     let mut bench = Bench::new();
     // The writer's clock was an hour ahead.
