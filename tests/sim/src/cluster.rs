@@ -13,6 +13,7 @@ use crate::disk::{Disk, Health};
 use crate::job::{Job, Undo};
 use crate::kernel::Schedule;
 use crate::network::Network;
+use crate::network::batches::Batches;
 use crate::network::wan::Wan;
 use crate::node::{Node, Presence};
 use crate::observers::View;
@@ -22,7 +23,6 @@ use crate::profile::{Kind, Profile};
 use crate::recorder::{Recorder, TraceEvent};
 use crate::rng::SimRng;
 use crate::subscribers::Gateways;
-use crate::transport::batches::Batches;
 use crate::{Options, setup};
 use anser_machine::Fact;
 use anser_proto::Version;
@@ -156,7 +156,6 @@ impl Cluster {
         if profile.faults.iter().any(|(kind, _)| *kind == Kind::Upgrade) {
             begin_upgrade(&mut nodes[..founders], &mut SimRng::new(seed, "builds"));
         }
-        let dc_of = |node: &Node| setup::dc_index(&node.entry.dc);
         // Half of all runs have a hot key, which gets enough writes to overflow its request ID history.
         let hot = rng.chance(500_000).then(|| rng.index(profile.keys * record.keyspaces.len()));
         let client = |number: usize| {
@@ -169,8 +168,8 @@ impl Cluster {
             }
         }
         let readers = readers(seed, &profile);
-        let ends =
-            nodes.iter().map(dc_of).chain(clients.iter().chain(&readers).map(|client| client.dc)).collect();
+        let node_dcs = nodes.iter().map(|node| setup::dc_index(&node.entry.dc));
+        let ends = node_dcs.chain(clients.iter().chain(&readers).map(|client| client.dc)).collect();
         Cluster {
             network: Network::new(SimRng::new(seed, "network"), ends, profile.loss, profile.late),
             batches: Batches::new(SimRng::new(seed, "batches")),

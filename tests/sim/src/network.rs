@@ -1,6 +1,7 @@
 //! The network between nodes and clients: long-tailed latency, distance between data centres, loss,
 //! duplication, and cuts in either direction. Bandwidth is in [`wan`].
 
+pub(crate) mod batches;
 pub(crate) mod link;
 pub(crate) mod wan;
 

@@ -6,47 +6,17 @@
 use crate::cluster::Cluster;
 use crate::job::Job;
 use crate::kernel::MS;
+use crate::network::batches::{Batches, OpenBatch};
 use crate::node::Node;
-use crate::rng::SimRng;
 use anser_proto::frame::LENGTH_BYTES;
 use anser_proto::frame::run::RunEncoder;
 use anser_proto::{Capability, Envelope, Tick, TrafficClass};
 use bytes::Buf;
-use std::collections::BTreeMap;
 
 /// The longest time for which a batch collects messages.
 const WINDOW_US_MAX: u64 = 4 * MS;
 /// A batch has at most two to this power of messages, which is more than one run takes.
 const SIZE_BITS_MAX: u64 = 9;
-
-/// The batches that still take messages, by sender and receiver.
-#[derive(Debug)]
-pub(crate) struct Batches {
-    rng: SimRng,
-    open: BTreeMap<(usize, usize), OpenBatch>,
-}
-
-#[derive(Debug)]
-struct OpenBatch {
-    encoder: RunEncoder,
-    messages: u64,
-    messages_max: u64,
-    departs_at: u64,
-    latency_us: u64,
-    /// The receiver's process.
-    boot: u32,
-}
-
-impl Batches {
-    pub fn new(rng: SimRng) -> Batches {
-        Batches { rng, open: BTreeMap::new() }
-    }
-
-    /// Loses the link's open batch, together with a message that would have joined it.
-    pub fn lose(&mut self, from: usize, to: usize) {
-        self.open.remove(&(from, to));
-    }
-}
 
 /// Whether a message travels in a batch.
 pub(super) fn applies(cluster: &Cluster, from: usize, to: usize, envelope: &Envelope) -> bool {
