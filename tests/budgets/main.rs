@@ -38,15 +38,15 @@ fn check(operation: fn(&mut Cluster, u64) -> usize, budget: Counts) {
 
 #[test]
 fn get_keeps_its_budget() {
-    check(Cluster::get, Counts { steps: 5.0, allocations: 18.2 });
+    check(Cluster::get, Counts { steps: 5.0, allocations: 16.2 });
 }
 
 #[test]
 fn put_keeps_its_budget() {
-    check(Cluster::put, Counts { steps: 11.0, allocations: 46.2 });
+    check(Cluster::put, Counts { steps: 11.0, allocations: 42.2 });
 }
 
 #[test]
 fn set_keeps_its_budget() {
-    check(Cluster::set, Counts { steps: 14.35, allocations: 46.0 });
+    check(Cluster::set, Counts { steps: 14.35, allocations: 40.3 });
 }
