@@ -1,11 +1,11 @@
 //! Runs: consecutive messages between two nodes in one frame, which states their common fields once.
 //!
-//! A run is `length: u32` as in any [frame](super), [`RUN_VERSION`], a [`RunHeader`] in postcard, and then
+//! A run is `length: u32` as in any [frame](super), [`RUN_VERSION`], a `RunHeader` in postcard, and then
 //! its messages up to the end. A message is the sender's slot, the receiver's slot, the sequence number and
 //! the microseconds until its deadline, each as a varint, followed by its body in postcard.
 //!
 //! Invariant: a run decodes to the same envelopes as their single frames. It has at least one message and at
-//! most [`MESSAGES_MAX`], and fits a lane. Deliberately absent: waiting for further messages.
+//! most `MESSAGES_MAX`, and fits a lane. Deliberately absent: waiting for further messages.
 
 use super::{FrameError, LANE_FRAME_BYTES_MAX, LENGTH_BYTES};
 use crate::address::{Address, Role};
