@@ -157,8 +157,8 @@ pub enum Refusal {
     Crashed,
     /// The replica's disk is too full to accept this request. No effect.
     DiskFull,
-    /// The write's timestamp is below the key's blind-write watermark, given here, in a way that only a wrong
-    /// client clock explains. No effect. Sent to another node only for a remote mint.
+    /// The write's timestamp is too far behind the key's, and must follow the one given here. No effect. Sent
+    /// to another node only for a remote mint.
     ClockBehind(Hlc),
     /// The replica has lost its data and awaits a rebuild. No effect. Sent instead of `NotServing` only where
     /// a linearizable keyspace, a sloppy read or another rebuild depends on the difference.

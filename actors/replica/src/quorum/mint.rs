@@ -6,7 +6,8 @@
 //!    is.
 //! 2. The timestamp must be above the *floor*, up to which tombstone GC may have erased the key's history.
 //! 3. The timestamp must not be far ahead, or later blind writes could not supersede the write.
-//! 4. Neither the state nor the client's context may have a dot that this shard has yet to assign.
+//! 4. No timestamp from a wrong clock may hide the write.
+//! 5. Neither the state nor the client's context may have a dot that this shard has yet to assign.
 //!
 //! An *ordered* write is a Redis `SET`, and an *unread* put is one that no quorum read has preceded. A plain
 //! put is neither.
