@@ -286,6 +286,7 @@ impl Replica {
             Fact::DirectoryChecked(trust) => recovery.on_directory_checked(shard, trust, out),
             Fact::ClusterProtocol(version) => {
                 shard.disk_space.is_reported = version.supports(Capability::SpaceReports);
+                shard.reports_hidden_writes = version.supports(Capability::HiddenWrites);
             }
             Fact::LossAccepted(accepted) => {
                 shard.discard_numbers_after(&accepted, out);

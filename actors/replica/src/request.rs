@@ -13,7 +13,7 @@ use crate::feed::lookups::{BatchedLookups, LookupRequest, LookupTarget};
 use crate::feed::polls::ShardPolls;
 use crate::queries::held::HeldOperations;
 use crate::queries::pins;
-use crate::quorum::execution::erase;
+use crate::quorum::execution::{StoreOutcome, erase};
 use crate::quorum::fetches::Fetches;
 use crate::quorum::hints::Hints;
 use crate::quorum::merkle_nodes;
@@ -246,12 +246,17 @@ fn apply(
             operation.mint(shard, now, write, key, stored, out)
         }
         KeyAction::Adopt(adopt) => {
-            operation.store(shard, now, &adopt.state, key, stored, out)?;
-            operation.return_minted(shard, stored, out)
+            match operation.store(shard, now, &adopt.state, key, stored, out)? {
+                StoreOutcome::Merged => operation.return_minted(shard, stored, out)?,
+                StoreOutcome::Hidden => operation.report_hidden(shard, stored, out),
+            }
+            Ok(())
         }
         KeyAction::Store(sent) => {
-            operation.store(shard, now, sent, key, stored, out)?;
-            operation.acknowledge(shard, stored, out);
+            match operation.store(shard, now, sent, key, stored, out)? {
+                StoreOutcome::Merged => operation.acknowledge(shard, stored, out),
+                StoreOutcome::Hidden => operation.report_hidden(shard, stored, out),
+            }
             Ok(())
         }
         KeyAction::Erase(dead) => {

@@ -140,6 +140,8 @@ pub(crate) struct Shard {
     pub engine: Engine,
     pub log: LogTail,
     pub disk_space: ShardSpace,
+    /// Whether every member understands `ReplicaReply::Hidden`.
+    pub reports_hidden_writes: bool,
     pub tombstones: TombstoneIndex,
     /// See [`anser_machine::ClockOffsets::confirmed_base_ms`].
     pub confirmed_base_ms: Option<i64>,
@@ -168,6 +170,7 @@ impl Shard {
             engine,
             log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: ShardSpace::ENOUGH,
+            reports_hidden_writes: false,
             tombstones: TombstoneIndex::default(),
             confirmed_base_ms: None,
             waiters: Waiters::default(),

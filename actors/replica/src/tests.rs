@@ -11,6 +11,7 @@ mod durability;
 mod expiry;
 mod feeds;
 mod fetch;
+mod future_timestamps;
 mod groups;
 mod hints;
 mod holes;

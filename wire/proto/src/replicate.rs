@@ -36,7 +36,7 @@ pub enum ReplicaRequest {
         /// The write to mint.
         write: Box<Write>,
     },
-    /// Merges a state into the replica's and stores the result. Reply: `Durable` or `InMemory`.
+    /// Merges a state into the replica's and stores the result. Reply: `Durable`, `InMemory` or `Hidden`.
     StoreState {
         /// The key's location.
         place: KeyLocation,
@@ -320,6 +320,9 @@ pub enum ReplicaReply {
     Polled(Box<ShardChanges>),
     /// A replica's part of a page of a change feed.
     Changes(Box<ChangeListing>),
+    /// Instead of `Durable`, from protocol 7: the key has a timestamp from a wrong clock, which the stored
+    /// state's minter has missed. That timestamp may hide the minted write.
+    Hidden,
 }
 
 impl PageKey {
@@ -408,6 +411,7 @@ impl ReplicaReply {
             ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::InMemory
+            | ReplicaReply::Hidden
             | ReplicaReply::State { .. }
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Page { .. }
@@ -434,6 +438,7 @@ impl ReplicaReply {
             ReplicaReply::Minted { state, .. } | ReplicaReply::State { state, .. } => state.len(),
             ReplicaReply::Durable
             | ReplicaReply::InMemory
+            | ReplicaReply::Hidden
             | ReplicaReply::Digest { .. }
             | ReplicaReply::Armed
             | ReplicaReply::Changed

@@ -75,6 +75,8 @@ pub enum Capability {
     KeyspaceOptions,
     /// [Runs](crate::frame::run) of messages on the lanes between nodes.
     MessageRuns,
+    /// [`ReplicaReply::Hidden`](crate::replicate::ReplicaReply::Hidden).
+    HiddenWrites,
 }
 
 impl Capability {
@@ -92,7 +94,8 @@ impl Capability {
             Capability::KeptReplies
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
-            | Capability::MessageRuns => Version::SEVEN,
+            | Capability::MessageRuns
+            | Capability::HiddenWrites => Version::SEVEN,
         }
     }
 }

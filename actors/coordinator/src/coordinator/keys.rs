@@ -6,6 +6,7 @@ use crate::consensus::request::Validated;
 use crate::quorum::get::{GetOperation, ReplyForm, Versions};
 use crate::quorum::operation::Cx;
 use crate::quorum::put::minters::PutSender;
+use crate::quorum::put::wrong_clock::{ClockSetback, WrongClockRead};
 use crate::quorum::put::{PutOperation, ValidatedPut};
 use crate::quorum::read::{QuorumRead, Scope};
 use crate::quorum::requester::Requester;
@@ -46,7 +47,16 @@ impl Coordinator {
         }
         let (plan, seen) = match validate_put(&mut self.view, &keyspace_info, &request) {
             Ok(valid) => valid,
-            Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
+            Err(failure) => {
+                return self.refuse_put(
+                    requester,
+                    Admitted { answer_by, keyspace_info },
+                    request,
+                    failure,
+                    now,
+                    out,
+                );
+            }
         };
         requester.keyspace = Some(keyspace_info.id);
         // A put is forwarded to its minter. If the rings differ, the sender must choose another one.
@@ -61,6 +71,31 @@ impl Coordinator {
         let (put, progress) =
             PutOperation::start(validated, sender, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, put, progress, now, out);
+    }
+
+    /// Answers an invalid put. If its context has a timestamp from a wrong clock, the key is read first.
+    fn refuse_put(
+        &mut self,
+        mut requester: Requester,
+        admitted: Admitted,
+        request: PutRequest,
+        failure: Failure,
+        now: Now,
+        out: &mut Outbox,
+    ) {
+        let Some(setback) = ClockSetback::of_refusal(&failure, &Cx { view: &mut self.view, now, out }) else {
+            return self.answer(requester, Outcome::Failed(failure), now, out);
+        };
+        let level = Some(request.level.unwrap_or(admitted.keyspace_info.write));
+        let get = GetRequest { keyspace: request.keyspace, key: request.key, level };
+        let read = match self.route_read(&mut requester, admitted, get, now) {
+            Ok(read) => read,
+            Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
+        };
+        let op = read.op();
+        let (read, progress) =
+            WrongClockRead::start(read, setback, &mut Cx { view: &mut self.view, now, out });
+        self.add(op, requester, read, progress, now, out);
     }
 
     pub(super) fn get(&mut self, mut requester: Requester, request: GetRequest, now: Now, out: &mut Outbox) {

@@ -57,7 +57,7 @@ impl WriteBack {
             return Ok(());
         }
         match body {
-            Body::Replicated(ReplicaReply::Durable) => self.holders.push(node),
+            Body::Replicated(ReplicaReply::Durable | ReplicaReply::Hidden) => self.holders.push(node),
             Body::Replicated(ReplicaReply::InMemory) => self.await_sync(node, cx),
             Body::Replicated(ReplicaReply::Changes(found)) if self.is_included_in(&found) => {
                 self.holders.push(node)

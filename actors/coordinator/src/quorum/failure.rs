@@ -45,6 +45,15 @@ pub(crate) fn behind(than: Hlc) -> Failure {
     Failure::BadClock { node_ms: than.ms().saturating_add(1) }
 }
 
+/// The failure of a write whose read has failed. Nothing was executed, so it is never *unknown*.
+pub(crate) fn unexecuted(failure: Failure) -> Failure {
+    if let Failure::Unknown { acked, needed } = failure {
+        Failure::Unavailable { needed, alive: acked }
+    } else {
+        failure
+    }
+}
+
 /// Classifies the failure of a forwarded put.
 pub(crate) fn classify_forward_failure(failure: Failure) -> Setback {
     match failure {

@@ -16,6 +16,7 @@
 mod mint;
 pub(crate) mod minters;
 mod outcome;
+pub(crate) mod wrong_clock;
 
 use crate::config::MARGIN_US_MAX;
 use crate::quorum::failure::{Setback, classify_forward_failure, classify_mint_refusal};
@@ -35,6 +36,7 @@ use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Refusal, Tick};
 use mint::{MintStep, Minting};
 use minters::{MintOrder, MintRequest, Minters, may_mint};
+use wrong_clock::{ClockSetback, WrongClockRead};
 
 /// A put in flight.
 #[derive(Debug)]
@@ -51,6 +53,8 @@ pub(crate) struct PutOperation<M> {
     /// Begins once the local replica has minted.
     pub write: QuorumWrite,
     times: Option<WriteTimes>,
+    /// Set once the put has failed on a timestamp from a wrong clock.
+    last_read: Option<Box<WrongClockRead>>,
 }
 
 /// A validated put request with its route.
@@ -78,6 +82,7 @@ impl<M: Minters> PutOperation<M> {
             minting: Minting::new(Vec::new(), answer_by.since_us(cx.now.tick)),
             remote_acks: 0,
             times: None,
+            last_read: None,
         });
         // Before any node has minted, a failure is definite, so the client may safely try elsewhere.
         if !put.write.can_begin(cx.view) {
@@ -96,6 +101,9 @@ impl<M: Minters> PutOperation<M> {
 
 impl<M: Minters> OpMachine for PutOperation<M> {
     fn wakes_at(&self) -> Tick {
+        if let Some(read) = &self.last_read {
+            return read.wakes_at();
+        }
         match self.is_minted() {
             true => self.write.wakes_at(),
             false => self.minting.wakes_at().map_or(self.answer_by, |at| at.min(self.answer_by)),
@@ -103,6 +111,9 @@ impl<M: Minters> OpMachine for PutOperation<M> {
     }
 
     fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress {
+        if let Some(read) = &mut self.last_read {
+            return read.on(input, cx);
+        }
         let is_minting = !self.is_minted();
         self.note_time(&input, cx);
         let progress = match input {
@@ -117,6 +128,15 @@ impl<M: Minters> OpMachine for PutOperation<M> {
             {
                 // The replica is still syncing the state. Replication runs beside that sync.
                 self.write.begin(state, gc_generation, cx)
+            }
+            Input::Answer(from, _, Body::Replicated(ReplicaReply::Hidden)) => {
+                match self.write.on(input, cx) {
+                    Progress::Failed(failure) => {
+                        return self
+                            .fail_after_read(ClockSetback::Hidden { replica: from.node, failure }, cx);
+                    }
+                    progress => progress,
+                }
             }
             Input::Timeout if is_minting => return self.on_minting_timeout(cx),
             // A dead minter is not awaited until its patience has run out.
@@ -138,6 +158,11 @@ impl<M: Minters> PutOperation<M> {
     /// Whether the local replica has the minted state, so that replication has begun.
     pub fn is_minted(&self) -> bool {
         self.write.state().is_some()
+    }
+
+    /// Whether the put has failed, and only awaits its [last read](wrong_clock).
+    pub fn has_failed(&self) -> bool {
+        self.last_read.is_some()
     }
 
     /// Records the time of the local replica's first reply of each kind.
@@ -216,7 +241,21 @@ impl<M: Minters> PutOperation<M> {
             cx.view.learn_stamp(newest);
         }
         let answer = classify_mint_refusal(refusal, &cx.view.unavailable(self.write.plan()), cx.now.wall_ms);
-        self.on_not_minted(node, attempt, answer, cx)
+        let progress = self.on_not_minted(node, attempt, answer, cx);
+        // A command continues in a batch, which reads the key itself.
+        if let Progress::Failed(failure) = &progress
+            && self.minters.sender().is_some()
+            && let Some(setback) = ClockSetback::of_refusal(failure, cx)
+        {
+            return self.fail_after_read(setback, cx);
+        }
+        progress
+    }
+
+    fn fail_after_read(&mut self, setback: ClockSetback, cx: &mut Cx<'_>) -> Progress {
+        let (read, progress) = WrongClockRead::start(self.write.read_of_key(cx.now.tick), setback, cx);
+        self.last_read = Some(read);
+        progress
     }
 
     /// Handles a mint attempt that failed or has an unknown outcome.

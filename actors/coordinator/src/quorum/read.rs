@@ -63,6 +63,8 @@ pub(crate) struct QuorumRead {
     plan: Plan,
     scope: Scope,
     allows_fallbacks: bool,
+    /// Whether a strict keyspace makes the read wait until its result is durable.
+    allows_blocking_repair: bool,
     /// A replica that is asked in any case, and before the others.
     first: Option<NodeId>,
     /// Whether a replica has answered that it does not serve the key.
@@ -107,6 +109,7 @@ impl QuorumRead {
             plan,
             scope,
             allows_fallbacks: true,
+            allows_blocking_repair: true,
             first: None,
             is_declined: false,
             stamps: Stamps::default(),
@@ -128,6 +131,11 @@ impl QuorumRead {
     /// Counts only replicas, even in a sloppy quorum.
     pub fn without_fallbacks(self) -> QuorumRead {
         QuorumRead { allows_fallbacks: false, ..self }
+    }
+
+    /// Awaits no repair, even in a strict keyspace. No client may see the result.
+    pub fn without_blocking_repair(self) -> QuorumRead {
+        QuorumRead { allows_blocking_repair: false, ..self }
     }
 
     /// Includes a replica in the first requests.
@@ -310,7 +318,7 @@ impl QuorumRead {
             ReplicaReply::State { gc_generation, .. } => (ReadMode::Full, *gc_generation),
             ReplicaReply::Digest { gc_generation, .. } => (ReadMode::Digest, *gc_generation),
             ReplicaReply::Stamp { gc_generation, .. } => (ReadMode::Stamp, *gc_generation),
-            ReplicaReply::Durable => return self.on_durable(node, cx),
+            ReplicaReply::Durable | ReplicaReply::Hidden => return self.on_durable(node, cx),
             // Strict keyspaces never acknowledge from memory. A copy may, like the write that it follows.
             ReplicaReply::InMemory if self.copied_from.is_some() => return self.on_durable(node, cx),
             _ => return Progress::Wait,
@@ -449,7 +457,7 @@ impl QuorumRead {
     }
 
     fn is_strict(&self) -> bool {
-        !self.keyspace_info.is_sloppy()
+        !self.keyspace_info.is_sloppy() && self.allows_blocking_repair
     }
 
     fn header(&self) -> RequestHeader {

@@ -21,6 +21,7 @@ mod relays;
 use crate::quorum::failure::unmeetable;
 use crate::quorum::fallbacks::FallbackNodes;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
+use crate::quorum::read::{QuorumRead, Scope};
 use crate::quorum::replication::{Acks, Replication};
 use crate::quorum::route::{KeyspaceInfo, Plan, RoutedReplica};
 use crate::quorum::timers::{OpNumber, earlier, take_due};
@@ -132,6 +133,20 @@ impl QuorumWrite {
     /// Addresses the key in the highest known GC generation.
     pub fn place(&self, view: &View) -> KeyLocation {
         view.place(self.keyspace_info.id, &self.plan)
+    }
+
+    /// A read of the key's state at the write's level, under the same operation number.
+    pub fn read_of_key(&self, now: Tick) -> QuorumRead {
+        let plan = self.plan.clone();
+        QuorumRead::new(
+            self.op,
+            self.answer_by,
+            self.keyspace_info,
+            plan,
+            self.key.clone(),
+            Scope::State,
+            now,
+        )
     }
 
     /// The header of a request whose replies must be distinguished from all earlier ones.
@@ -273,6 +288,10 @@ impl QuorumWrite {
             let is_own = from.node == cx.view.config.me;
             return if is_own { self.on_reloaded(attempt, state, gc_generation, cx) } else { Progress::Wait };
         }
+        // No other replica and no fallback node can make up for this one, since its timestamp will spread.
+        if matches!(reply, ReplicaReply::Hidden) {
+            return Progress::Failed(self.unknown());
+        }
         let is_durable = matches!(reply, ReplicaReply::Durable);
         let is_held =
             matches!(reply, ReplicaReply::InMemory) && self.keyspace_info.durability == Durability::Interval;
@@ -347,7 +366,7 @@ impl QuorumWrite {
         cx.view.learn_gc_generation(gc_generation);
         // If the replica was rebuilt meanwhile, its state may lack this write, and must not be acknowledged
         // for it.
-        if !self.source.is_in(&state, replication.state()) {
+        if !self.source.is_in(&state, replication.state(), cx) {
             return Progress::Failed(self.unknown());
         }
         replication.reloaded(state, gc_generation);
@@ -424,13 +443,16 @@ impl QuorumWrite {
 
 impl WriteOrigin {
     /// Whether a reloaded state still contains the effect of the request, which produced the `sent` state.
-    fn is_in(self, reloaded: &Bytes, sent: &Bytes) -> bool {
+    fn is_in(self, reloaded: &Bytes, sent: &Bytes, cx: &Cx<'_>) -> bool {
         let Ok(mut reloaded) = KeyState::decode_without_values(reloaded) else { return false };
+        let Ok(sent) = KeyState::decode_without_values(sent) else { return false };
+        // The other replicas could no longer tell that the write is hidden (I-337).
+        if reloaded.newest().is_far_ahead(sent.newest(), cx.now.wall_ms, cx.view.config.max_drift_ms) {
+            return false;
+        }
         match self {
             WriteOrigin::Put { rid, issued, .. } => reloaded.has_seen(&rid, issued),
-            WriteOrigin::Update { .. } => {
-                KeyState::decode_without_values(sent).is_ok_and(|sent| !reloaded.merge(&sent).changed)
-            }
+            WriteOrigin::Update { .. } => !reloaded.merge(&sent).changed,
         }
     }
 }

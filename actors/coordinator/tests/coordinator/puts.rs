@@ -1,6 +1,7 @@
 //! Single-step tests of minting, replication and the outcome of puts.
 
 mod expiry;
+mod future_timestamps;
 mod replacing;
 mod timelines;
 

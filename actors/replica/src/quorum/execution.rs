@@ -10,7 +10,7 @@
 
 use super::footprint;
 use super::merge::{merge, replacement};
-use super::mint::mint;
+use super::mint::{is_hidden, mint};
 use super::operation::{KeyOperation, OperationError, complete, decode_metadata, digest, encoded, newest};
 use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::{is_covered, is_dead};
@@ -22,6 +22,14 @@ use anser_proto::replicate::{ReadMode, ReplicaReply};
 use anser_proto::{Refusal, Role};
 use anser_storage::StoreKey;
 use bytes::Bytes;
+
+/// What became of the writes in a stored state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoreOutcome {
+    Merged,
+    /// Merged, but below a timestamp from a wrong clock, which their minter has missed.
+    Hidden,
+}
 
 impl KeyOperation {
     /// Adds a write to the key's state as a new version, unless the state knows it from an earlier attempt.
@@ -71,6 +79,11 @@ impl KeyOperation {
         }
     }
 
+    /// Tells a coordinator that its write is stored, but must not count as acknowledged.
+    pub fn report_hidden(&self, shard: &mut Shard, stored: &StoredState, out: &mut Outbox) {
+        shard.log.reply_when_synced(&self.requester, ReplicaReply::Hidden, stored.lsn, out);
+    }
+
     /// Merges a state from another replica. Replication, read repair, handoff and anti-entropy all end here.
     pub fn store(
         &self,
@@ -80,7 +93,7 @@ impl KeyOperation {
         key: &StoreKey,
         stored: &mut StoredState,
         out: &mut Outbox,
-    ) -> Result<(), OperationError> {
+    ) -> Result<StoreOutcome, OperationError> {
         // The footprint is computed only while space is low.
         let needs_stored = !shard.disk_space.is_enough() && !footprint::has_only_stubs(sent);
         let known = if needs_stored { complete(stored)? } else { None };
@@ -89,13 +102,17 @@ impl KeyOperation {
         let due_by_ms = shard.due_by_ms(now);
         if !is_linearizable && let Some(outline) = replacement(stored, sent, shard.minter, due_by_ms) {
             shard.append_encoded(key, StateSummary::of_outline(key, &outline), sent, stored, out);
-            return Ok(());
+            return Ok(StoreOutcome::Merged);
         }
+        // Only a coordinator may have a client to answer.
+        let may_report = shard.reports_hidden_writes && self.requester.from.role == Role::Coordinator;
+        let max_drift_ms = shard.config.limits.max_drift_ms;
+        let is_hidden = may_report && !is_linearizable && is_hidden(stored, sent, now, max_drift_ms)?;
         let merged = merge(stored, sent, shard.minter, is_linearizable, due_by_ms, out)?;
         if let Some((state, bytes)) = merged {
             shard.append(key, &state, &bytes, stored, out);
         }
-        Ok(())
+        Ok(if is_hidden { StoreOutcome::Hidden } else { StoreOutcome::Merged })
     }
 
     /// The footprint of storing `sent`. Tombstone GC waits for all hints, so their data is a prerequisite.

@@ -6,7 +6,8 @@
 //!    is.
 //! 2. The timestamp must be above the *floor*, up to which tombstone GC may have erased the key's history.
 //! 3. The timestamp must not be far ahead, or later blind writes could not supersede the write.
-//! 4. No timestamp from a wrong clock may hide the write.
+//! 4. No timestamp from a wrong clock may hide the write. The minter may have missed that timestamp, so the
+//!    other replicas check it too.
 //! 5. Neither the state nor the client's context may have a dot that this shard has yet to assign.
 //!
 //! An *ordered* write is a Redis `SET`, and an *unread* put is one that no quorum read has preceded. A plain
@@ -61,6 +62,12 @@ fn add_version(
     if is_ordered {
         check_order(state, write)?;
     }
+    // A blind write would leave cells and siblings with such a timestamp, although it must replace them. That
+    // also holds for a retry that a repair has brought here.
+    let is_blind = is_ordered || write.seen == Supersedes::Older;
+    if is_blind && state.newest().is_far_ahead(write.issued, now.wall_ms, max_drift_ms) {
+        return Err(Refusal::ClockBehind(state.newest()).into());
+    }
     // A known retry succeeds at any age, since nothing is minted for it.
     if state.has_seen(&write.rid, write.issued) {
         if !is_ordered {
@@ -74,10 +81,6 @@ fn add_version(
         // If the clocks were set back below the floor, a reissue at the current time would be too old again.
         let needs_later_time = !write.retry && floor.ms() >= now.wall_ms;
         return Err(if needs_later_time { Refusal::ClockBehind(floor) } else { Refusal::TooOld }.into());
-    }
-    // A blind write would leave cells and siblings with such a timestamp, although it must replace them.
-    if write.seen == Supersedes::Older && is_from_wrong_clock(state.newest(), write, now, max_drift_ms) {
-        return Err(Refusal::ClockBehind(state.newest()).into());
     }
     let (token_counter, token_time) = match &write.seen {
         Supersedes::Token { context, clocks, .. } => (context.get(&author), clocks.newest),
@@ -116,7 +119,7 @@ fn check_superseded(state: &KeyState, write: &Write, now: Now, max_drift_ms: u64
         return Ok(());
     }
     let is_behind = if write.retry {
-        is_from_wrong_clock(blind.issued, write, now, max_drift_ms)
+        blind.issued.is_far_ahead(write.issued, now.wall_ms, max_drift_ms)
     } else {
         let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
         let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
@@ -126,8 +129,18 @@ fn check_superseded(state: &KeyState, write: &Write, now: Now, max_drift_ms: u64
     if is_behind { Err(Refusal::ClockBehind(state.newest())) } else { Ok(()) }
 }
 
-/// Whether a stored timestamp is far ahead of both `write` and the clock. It then does not show that its own
-/// write was the later one.
-fn is_from_wrong_clock(stored: Hlc, write: &Write, now: Now, max_drift_ms: u64) -> bool {
-    stored.ms() > write.issued.ms().max(now.wall_ms).saturating_add(max_drift_ms)
+/// Whether the minter of the `sent` state has missed a timestamp from a wrong clock (I-337).
+pub(super) fn is_hidden(
+    stored: &StoredState,
+    sent: &[u8],
+    now: Now,
+    max_drift_ms: u64,
+) -> Result<bool, OperationError> {
+    let stored = newest(stored)?;
+    // Nearly always true, which saves decoding the sent state.
+    if !stored.is_far_ahead(Hlc::default(), now.wall_ms, max_drift_ms) {
+        return Ok(false);
+    }
+    let sent = KeyState::decode_without_values(sent).map_err(|_| Refusal::NotAllowed)?;
+    Ok(stored.is_far_ahead(sent.newest(), now.wall_ms, max_drift_ms))
 }

@@ -16,7 +16,9 @@ fn since(body: &Body) -> Version {
         {
             Version::SEVEN
         }
-        Body::Replicated(ReplicaReply::Register(RegisterReply::VotedWithoutRoom { .. })) => Version::SEVEN,
+        Body::Replicated(
+            ReplicaReply::Register(RegisterReply::VotedWithoutRoom { .. }) | ReplicaReply::Hidden,
+        ) => Version::SEVEN,
         _ => Version::OLDEST,
     }
 }

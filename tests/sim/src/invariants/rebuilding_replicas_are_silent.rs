@@ -28,6 +28,7 @@ pub(super) fn is_silent(body: &Body) -> bool {
             | ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::InMemory
+            | ReplicaReply::Hidden
             | ReplicaReply::Pin(
                 PinReply::Shards(_)
                     | PinReply::Held(_)

@@ -5,6 +5,7 @@ use super::registers::{action_kind, reply_kind};
 use super::types::format_request;
 use crate::actor::{COMPACTOR, COORDINATOR, HINTS, MEMBERSHIP, SECOND_COORDINATOR, SYNCER};
 use crate::disk::FIRST_SHARD;
+use crate::kernel::true_wall_ms;
 use anser_machine::{CompactionInputs, DirectoryTrust, DiskRequest, Fact, Feedback, SlotName};
 use anser_proto::client::{ClientReply, ClientRequest, ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::quorum::gossip::{Gossip, Rumour};
@@ -307,13 +308,19 @@ fn format_get(get: &GetRequest) -> String {
     get.level.map_or_else(|| get.key.to_string(), |level| format!("{} ({level})", get.key))
 }
 
+/// Only a wrong clock is this far past the start. Earlier times are omitted, since any delay changes them.
+const WRONG_CLOCK_MS_MIN: u64 = 1_200_000;
+
 fn format_failure(failure: &Failure) -> String {
     match failure {
         Failure::Unknown { acked, needed } => format!("unknown: {acked} of {needed} acknowledged"),
         Failure::Unavailable { needed, alive } => {
             format!("failed: unavailable, {alive} alive of {needed} needed")
         }
-        Failure::BadClock { .. } => "failed: BadClock".into(),
+        Failure::BadClock { node_ms } => match node_ms.saturating_sub(true_wall_ms(0)) {
+            ms @ WRONG_CLOCK_MS_MIN.. => format!("failed: BadClock, reissue at {ms} ms"),
+            _ => "failed: BadClock".into(),
+        },
         other => format!("failed: {other:?}"),
     }
 }

@@ -378,6 +378,7 @@ fn replica_reply_name(reply: &ReplicaReply) -> String {
         ReplicaReply::Minted { .. } => "replicated minted".into(),
         ReplicaReply::Durable => "replicated durable".into(),
         ReplicaReply::InMemory => "replicated held".into(),
+        ReplicaReply::Hidden => "replicated hidden".into(),
         ReplicaReply::DurableAll { .. } => "replicated durable all".into(),
         ReplicaReply::State { .. } => "replicated state".into(),
         ReplicaReply::Digest { .. } => "replicated digest".into(),

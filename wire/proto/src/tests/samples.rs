@@ -186,6 +186,7 @@ fn replicate() -> Vec<Body> {
         ReplicaReply::Page { entries: vec![page_entry()], more: true },
         ReplicaReply::Page { entries: Vec::new(), more: false },
         ReplicaReply::InMemory,
+        ReplicaReply::Hidden,
         ReplicaReply::DurableAll { seqs: vec![1, 300, u64::MAX] },
         ReplicaReply::Nodes { children: vec![0, u64::MAX] },
         ReplicaReply::Range { entries: vec![page_entry()], more: Some(key()) },

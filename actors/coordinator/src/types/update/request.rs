@@ -140,15 +140,6 @@ impl RoutedUpdate {
     }
 }
 
-/// The failure of an update whose read has failed. No command was executed, so it is never *unknown*.
-pub(super) fn unexecuted(failure: Failure) -> Failure {
-    if let Failure::Unknown { acked, needed } = failure {
-        Failure::Unavailable { needed, alive: acked }
-    } else {
-        failure
-    }
-}
-
 fn plans(
     view: &mut View,
     keyspace_info: &KeyspaceInfo,

@@ -19,7 +19,8 @@ mod put;
 mod unread;
 
 use super::presence::Presence;
-use super::request::{RoutedUpdate, unexecuted};
+use super::request::RoutedUpdate;
+use crate::quorum::failure::unexecuted;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
 use crate::quorum::put::ValidatedPut;
 use crate::quorum::read::{QuorumRead, ReadResult, Scope};

@@ -130,7 +130,8 @@ impl OpMachine for SetPut {
     }
 
     fn on(&mut self, input: Input<'_>, cx: &mut Cx<'_>) -> Progress {
-        let Some(remote) = &self.put.minters.remote else { return self.put.on(input, cx) };
+        let remote = self.put.minters.remote.as_ref().filter(|_| !self.put.has_failed());
+        let Some(remote) = remote else { return self.put.on(input, cx) };
         match input {
             Input::Answer(from, attempt, body) if from.node == remote.minter && attempt == remote.attempt => {
                 self.on_remote_answer(from, body, cx)

@@ -1,0 +1,107 @@
+//! Single-step tests of puts whose minter has missed a timestamp from a wrong clock (I-337, I-338).
+
+use super::{UNKNOWN, minted_put};
+use crate::rig::*;
+use anser_model::{GcGeneration, Hlc, KeyState, KeyspaceId, Level, Token};
+use anser_proto::client::{ContextArg, Failure, GetRequest, Outcome, PutRequest};
+use anser_proto::replicate::ReplicaReply;
+use anser_proto::{Body, Envelope, Refusal};
+
+const HOUR_AHEAD_MS: u64 = WALL_MS + 3_600_000;
+const HIDDEN: Body = Body::Replicated(ReplicaReply::Hidden);
+
+fn written_at(ms: u64) -> KeyState {
+    minted(&PutRequest { issued: Hlc::from_ms(ms), ..put(9_000, "ahead") })
+}
+
+/// Answers a read of the local replica and another one, whose states differ. Returns the last messages.
+fn answer_read(rig: &mut Rig, mut sent: Vec<Envelope>, own: &KeyState, other: &KeyState) -> Vec<Envelope> {
+    loop {
+        let is_read = |(_, label): &(u8, &str)| ["digest", "full"].contains(label);
+        let Some(at) = brief(&sent).iter().position(is_read) else { return sent };
+        let (node, label) = brief(&sent)[at];
+        let request = sent.remove(at);
+        let state = if node == 1 { own } else { other };
+        sent.extend(if label == "full" { rig.full(&request, state) } else { rig.digest(&request, state) });
+    }
+}
+
+/// The outcome that follows a repair of the local replica.
+fn outcome_after_repair(sent: &[Envelope]) -> Outcome {
+    assert_eq!(brief(sent)[0], (1, "store"));
+    outcome(&sent[sent.len() - 1..])
+}
+
+#[test]
+fn hidden_put_repairs_its_minter_and_is_unknown_whoever_else_acknowledges() {
+    let mut rig = Rig::new();
+    let (mint, stores) = minted_put(&mut rig);
+    assert!(rig.durable(&mint).is_empty());
+    let read = rig.answer(&stores[0], HIDDEN);
+    assert!(rig.durable(&stores[1]).is_empty());
+    let sent = answer_read(&mut rig, read, &KeyState::default(), &written_at(HOUR_AHEAD_MS));
+    assert_eq!(outcome_after_repair(&sent), UNKNOWN(1));
+}
+
+#[test]
+fn refused_put_is_told_the_newest_timestamp_of_its_quorum() {
+    let mut rig = Rig::new();
+    let mint = rig.put(put_minted_by(true)).remove(0);
+    let read = rig.refuse(&mint, Refusal::ClockBehind(Hlc::from_ms(HOUR_AHEAD_MS)));
+    let sent = answer_read(&mut rig, read, &written_at(HOUR_AHEAD_MS), &written_at(HOUR_AHEAD_MS + 2));
+    assert_eq!(
+        outcome_after_repair(&sent),
+        Outcome::Failed(Failure::BadClock { node_ms: HOUR_AHEAD_MS + 3 })
+    );
+}
+
+#[test]
+fn put_with_an_outdated_context_is_told_the_newest_timestamp_too() {
+    let mut rig = Rig::new();
+    let token = Token::of(&written_at(HOUR_AHEAD_MS)).seal(&MAC_KEY, KeyspaceId(1), &key("k"));
+    let read = rig.put(PutRequest { context: ContextArg::Token(token), ..put_minted_by(true) });
+    let newer = written_at(HOUR_AHEAD_MS + 2);
+    let sent = answer_read(&mut rig, read, &newer, &newer);
+    assert_eq!(outcome(&sent), Outcome::Failed(Failure::BadClock { node_ms: HOUR_AHEAD_MS + 3 }));
+}
+
+#[test]
+fn refusal_in_a_strict_keyspace_needs_no_more_replicas_than_the_put() {
+    let mut rig = Rig::new();
+    let put = PutRequest { keyspace: name_of("strict"), level: Some(Level::Count(1)), ..put_minted_by(true) };
+    let mint = rig.put(put).remove(0);
+    let read = rig.refuse(&mint, Refusal::ClockBehind(Hlc::from_ms(HOUR_AHEAD_MS)));
+    assert_eq!(brief(&read), [(1, "full")]);
+    let sent = rig.full(&read[0], &written_at(HOUR_AHEAD_MS));
+    assert_eq!(outcome(&sent), Outcome::Failed(Failure::BadClock { node_ms: HOUR_AHEAD_MS + 1 }));
+}
+
+#[test]
+fn refused_put_fails_without_a_timestamp_if_its_quorum_is_silent() {
+    let mut rig = Rig::new();
+    let mint = rig.put(put_minted_by(true)).remove(0);
+    rig.refuse(&mint, Refusal::ClockBehind(Hlc::from_ms(HOUR_AHEAD_MS)));
+    let sent = rig.pass(10_000_000);
+    let failure = outcome(&sent[sent.len() - 1..]);
+    assert!(matches!(failure, Outcome::Failed(Failure::Unavailable { .. })), "{failure:?}");
+}
+
+#[test]
+fn put_is_unknown_if_its_reloaded_state_has_a_future_timestamp() {
+    let mut rig = Rig::new();
+    let (_, stores) = minted_put(&mut rig);
+    let reload = rig.refuse(&stores[0], Refusal::StaleGcGeneration(GcGeneration(3))).remove(0);
+    let mut reloaded = minted(&put_minted_by(true));
+    reloaded.merge(&written_at(HOUR_AHEAD_MS));
+    assert_eq!(outcome(&rig.full(&reload, &reloaded)), UNKNOWN(0));
+}
+
+#[test]
+fn strict_read_counts_a_replica_that_has_stored_a_hidden_state() {
+    let mut rig = Rig::new();
+    let read = rig.get(GetRequest { keyspace: name_of("strict"), level: Some(Level::Count(1)), ..get() });
+    let stores = rig.full(&read[0], &state(&[(1, "v")]));
+    assert_eq!(sorted(&stores), [(2, "store"), (3, "store")]);
+    assert!(rig.answer(&stores[0], HIDDEN).is_empty());
+    assert!(matches!(outcome(&rig.answer(&stores[1], HIDDEN)), Outcome::Get(_)));
+}
