@@ -251,7 +251,8 @@ impl Disk {
         for (key, head) in heads(written, &table) {
             if is_bad(value_block(&head)) {
                 let block = value_block(&head);
-                let is_obsolete = self.find(shard, &key, 0, &|at| at == block) != Found::Spoiled;
+                let search = |entry: &TableEntry| self.find_in(entry, &key, &|at| at == block);
+                let is_obsolete = self.find(shard, &key, 0, &search) != Found::Spoiled;
                 let keys = KeySet::from_iter([hash_of_key(&key)]);
                 damage.push(Damage { shard, block, span: span_of(&key), keys, is_obsolete });
             }
@@ -282,10 +283,28 @@ impl Disk {
         damaged.retain(|table| masks.iter().any(|mask| mask.sstable == table.id));
         let bad = self.blocks_of(&damaged);
         let age_min = masks.iter().map(|mask| mask.age).max();
-        match self.find(shard, key, age_min.unwrap_or(0), &|at| bad.contains(&at)) {
+        let search = |entry: &TableEntry| self.find_in(entry, key, &|at| bad.contains(&at));
+        match self.find(shard, key, age_min.unwrap_or(0), &search) {
             Found::Nothing if age_min.is_some() => Found::Spoiled,
             found => found,
         }
+    }
+
+    /// Like [`Disk::find_masked`], but skips every known bad block, as the engine does.
+    pub(crate) fn find_readable(
+        &self,
+        shard: u32,
+        key: &Bytes,
+        damaged: &[DamagedTable],
+        masks: &[HoleMask],
+    ) -> Found {
+        let bad = self.blocks_of(damaged);
+        let age_min = masks.iter().filter(|mask| self.is_masked(mask, key)).map(|mask| mask.age).max();
+        let search = |entry: &TableEntry| match self.find_in(entry, key, &|at| bad.contains(&at)) {
+            Found::Spoiled => Found::Nothing,
+            found => found,
+        };
+        self.find(shard, key, age_min.unwrap_or(0), &search)
     }
 
     /// Whether a mask has a key. It ends with its SSTable, even before the shard has heard of that.
@@ -296,7 +315,7 @@ impl Disk {
     }
 
     /// Looks a store key up in a shard's SSTables, from the newest down to `age_min`.
-    fn find(&self, shard: u32, key: &[u8], age_min: u64, is_bad: &dyn Fn(Block) -> bool) -> Found {
+    fn find(&self, shard: u32, key: &[u8], age_min: u64, search: &dyn Fn(&TableEntry) -> Found) -> Found {
         let partition = PartitionId(u16::from_be_bytes([key[0], key[1]]));
         let keyspace = KeyspaceId(u32::from_be_bytes([key[2], key[3], key[4], key[5]]));
         let rank = partitions_of(group_of(partition)).position(|other| other == partition).unwrap_or(0);
@@ -309,7 +328,7 @@ impl Disk {
         entries.sort_by_key(|entry| std::cmp::Reverse((entry.age, entry.id)));
         // The SSTables of a run have disjoint keys, so damage to one does not hide a state in another.
         let in_run = |run: &[&TableEntry]| {
-            let results = run.iter().map(|entry| self.find_in(entry, key, is_bad));
+            let results = run.iter().map(|entry| search(entry));
             results.filter(|found| *found != Found::Nothing).min_by_key(|found| *found == Found::Spoiled)
         };
         entries.chunk_by(|a, b| a.age == b.age).find_map(in_run).unwrap_or(Found::Nothing)

@@ -127,7 +127,13 @@ impl Holes {
         let disk = &view.nodes[n].disk;
         let is_replica = |slot: &usize| view.oracle.slots[*slot].nodes.contains(&n);
         for slot in slots_of(view, shard).into_iter().filter(is_replica) {
-            let found = report.find(disk, shard, &view.oracle.slots[slot].store_key);
+            let key = &view.oracle.slots[slot].store_key;
+            // A state that was given up may remain in another bad block, which no lookup reads.
+            let found = if *view.oracle.stores[n].durable(slot) == KeyState::default() {
+                disk.find_readable(shard, key, &report.damaged, &report.masks)
+            } else {
+                report.find(disk, shard, key)
+            };
             let result = tables_match_the_log::check(view.oracle, n, slot, disk.flushed(shard), &found);
             view.recorder.verify(Invariant::TablesMatchTheLog, result);
         }
