@@ -263,11 +263,13 @@ fn verify_sequential(env: &mut Env<'_>, operation: &TypedOperation, replies: &[R
             latest_ms,
         ),
         None => {
-            let Some(state) = request.change.and_then(|it| history.changes[it].replacement.as_ref()) else {
-                return;
+            let Some(change) = request.change.map(|it| &history.changes[it]) else { return };
+            let Some(state) = &change.replacement else { return };
+            // The state of a `Set` in timestamp order still has the changes with later timestamps.
+            let is_later = |it: &Change| request.is_in_timestamp_order && it.last > change.last;
+            let is_passed = |it: &Change| {
+                it.fate == ChangeFate::Lost || (it.mark.is_covered_by(state, it.last) && !is_later(it))
             };
-            let is_passed =
-                |it: &Change| it.fate == ChangeFate::Lost || it.mark.is_covered_by(state, it.last);
             if !history.changes.iter().all(is_passed) {
                 return;
             }
