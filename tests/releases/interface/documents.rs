@@ -105,9 +105,19 @@ fn clusters(cluster: &TestCluster) -> Vec<(&'static str, Value)> {
         ("dev", cluster.table.clone()),
         // Repeating `init` changes nothing and prints the same output.
         ("init", run(init, b"").exits(0).json()),
-        ("cluster status", cluster.anser(&["cluster", "status", "--json"]).exits(0).json()),
+        ("cluster status", status(cluster)),
         ("demo", run(demo, b"").exits(0).json()),
     ]
+}
+
+/// The status, once it has the risks of every member. A member first reports them a second after its start.
+fn status(cluster: &TestCluster) -> Value {
+    let mut status = Value::Null;
+    wait_for("every member has reported its risks", SOON, || {
+        status = cluster.anser(&["cluster", "status", "--json"]).exits(0).json();
+        status["members"].as_array().unwrap().iter().all(|member| member["risks"].is_object())
+    });
+    status
 }
 
 /// Keyspace and topology commands. They leave the cluster as it was.
