@@ -62,16 +62,16 @@ fn add_version(
     if is_ordered {
         check_order(state, write)?;
     }
-    // A blind write would leave cells and siblings with such a timestamp, although it must replace them. That
-    // also holds for a retry that a repair has brought here.
-    let is_blind = is_ordered || write.seen == Supersedes::Older;
-    if is_blind && state.newest().is_far_ahead(write.issued, now.wall_ms, max_drift_ms) {
+    // A blind write would leave cells and siblings with such a timestamp, although it must replace them. Any
+    // write would leave a state in which the other replicas cannot tell that they hide it. Both also hold for
+    // a retry that a repair has brought here.
+    if state.newest().is_far_ahead(write.issued, now.wall_ms, max_drift_ms) {
         return Err(Refusal::ClockBehind(state.newest()).into());
     }
     // A known retry succeeds at any age, since nothing is minted for it.
     if state.has_seen(&write.rid, write.issued) {
-        if !is_ordered {
-            check_superseded(state, write, now, max_drift_ms)?;
+        if !is_ordered && !write.retry {
+            check_superseded(state, write, max_drift_ms)?;
         }
         return Ok(Minted::Known);
     }
@@ -108,23 +108,18 @@ fn check_order(state: &KeyState, write: &Write) -> Result<(), Refusal> {
     if write.retry || state.can_order(stamp) { Ok(()) } else { Err(Refusal::ClockBehind(state.newest())) }
 }
 
-/// Checks a write that is older than the key's latest blind write.
+/// Checks the first attempt of a write that is older than the key's latest blind write.
 ///
-/// Normally the two were concurrent, and the write counts as superseded. If a first attempt is much older, or
-/// the same client issued it later, that client's clock is wrong and it must issue the write again. A retry
-/// may be of any age. If it is refused, its outcome is *unknown*.
-fn check_superseded(state: &KeyState, write: &Write, now: Now, max_drift_ms: u64) -> Result<(), Refusal> {
+/// Normally the two were concurrent, and the write counts as superseded. If it is much older, or the same
+/// client issued it later, that client's clock is wrong and it must issue the write again.
+fn check_superseded(state: &KeyState, write: &Write, max_drift_ms: u64) -> Result<(), Refusal> {
     let Some(blind) = state.watermark() else { return Ok(()) };
     if state.knows(&write.rid) {
         return Ok(());
     }
-    let is_behind = if write.retry {
-        blind.issued.is_far_ahead(write.issued, now.wall_ms, max_drift_ms)
-    } else {
-        let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
-        let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
-        is_much_older || was_issued_later
-    };
+    let is_much_older = write.issued.ms().saturating_add(max_drift_ms) < blind.issued.ms();
+    let was_issued_later = write.rid.writer == blind.rid.writer && write.rid.seq > blind.rid.seq;
+    let is_behind = is_much_older || was_issued_later;
     // The reissued write must also follow the cells and versions above the watermark.
     if is_behind { Err(Refusal::ClockBehind(state.newest())) } else { Ok(()) }
 }

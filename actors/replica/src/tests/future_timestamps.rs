@@ -76,13 +76,16 @@ fn adoption_of_a_hidden_write_returns_no_state_to_replicate() {
 }
 
 #[test]
-fn retry_is_refused_although_a_repair_has_brought_it() {
+fn every_write_below_a_future_sibling_is_refused_even_if_a_repair_has_brought_it() {
     let sibling = issued_ahead(HOUR_MS, write(1, "a", Supersedes::Nothing));
-    for seen in [Supersedes::Older, Supersedes::Ordered] {
-        let blind = write(2, "b", seen);
+    for seen in [Supersedes::Older, Supersedes::Ordered, Supersedes::Nothing] {
+        let behind = write(2, "b", seen);
         let mut bench = storing(&minted_by(2, &sibling), Version::SEVEN);
-        bench.store("k", &minted_by(3, &blind));
+        bench.store("k", &minted_by(3, &behind));
         bench.sync();
-        assert_refused(bench.mint("k", Write { retry: true, ..blind }), Refusal::ClockBehind(sibling.issued));
+        assert_refused(
+            bench.mint("k", Write { retry: true, ..behind }),
+            Refusal::ClockBehind(sibling.issued),
+        );
     }
 }

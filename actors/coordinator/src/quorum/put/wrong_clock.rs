@@ -4,7 +4,8 @@
 //! its client is told. The minter or the client's context may lack later writes, which would hide the new one.
 //! The read finds them, and its repair lets the next attempt succeed.
 //!
-//! Invariant (I-338): a refused put is told a timestamp above every write that its level must return.
+//! Invariant (I-338): a refused first attempt is told a timestamp above every write that its level must
+//! return.
 
 use crate::quorum::failure::unexecuted;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
@@ -43,7 +44,7 @@ pub(crate) struct WrongClockRead {
 impl WrongClockRead {
     /// Begins `read`, which must return the key's state at the put's level.
     pub fn start(read: QuorumRead, setback: ClockSetback, cx: &mut Cx<'_>) -> (Box<Self>, Progress) {
-        // The local replica is the nearest, so the read includes it in both cases.
+        // The local replica is the nearest, so a read of two or more replicas includes it in both cases.
         let first = match setback {
             ClockSetback::Refused { .. } => cx.view.config.me,
             ClockSetback::Hidden { replica, .. } => replica,
