@@ -29,8 +29,8 @@ impl Hlc {
         if self.ms() <= now_ms.saturating_add(AHEAD_MS_MAX) { self.ms() } else { now_ms }
     }
 
-    /// Whether this stored timestamp is over `drift_ms` ahead of both the clock and a write's timestamp. Only a
-    /// wrong clock explains that, so it does not show that its own write was the later one.
+    /// Whether this stored timestamp is over `drift_ms` ahead of both the clock and a write's timestamp. Only
+    /// a wrong clock explains that, so it does not show that its own write was the later one.
     pub fn is_far_ahead(self, issued: Hlc, now_ms: u64, drift_ms: u64) -> bool {
         self.ms() > issued.ms().max(now_ms).saturating_add(drift_ms)
     }

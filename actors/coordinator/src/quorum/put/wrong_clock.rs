@@ -1,8 +1,8 @@
 //! Reads the key of a put that has failed on a timestamp from a wrong clock, before the failure is reported.
 //!
 //! Such a key's timestamps are ahead of every clock, so a new write is stamped just above the newest one that
-//! its client is told. The minter or the client's context may lack later writes, which would hide the new one.
-//! The read finds them, and its repair lets the next attempt succeed.
+//! its client is told. The minter or the client's context may lack later writes, which would hide the new
+//! one. The read finds them, and its repair lets the next attempt succeed.
 //!
 //! Invariant (I-338): a refused first attempt is told a timestamp above every write that its level must
 //! return.

@@ -2,7 +2,10 @@
 
 use super::{UNKNOWN, minted_put};
 use crate::rig::*;
-use anser_model::{GcGeneration, Hlc, KeyState, KeyspaceId, Level, Token};
+use anser_model::state::{Supersedes, Write};
+use anser_model::{
+    DotAuthor, GcGeneration, Hlc, InstanceId, KeyState, KeyspaceId, Level, RequestId, Token, VersionBody,
+};
 use anser_proto::client::{ContextArg, Failure, GetRequest, Outcome, PutRequest};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope, Refusal};
@@ -10,8 +13,19 @@ use anser_proto::{Body, Envelope, Refusal};
 const HOUR_AHEAD_MS: u64 = WALL_MS + 3_600_000;
 const HIDDEN: Body = Body::Replicated(ReplicaReply::Hidden);
 
+/// The state after a blind write of node 2. A later write has a higher dot.
 fn written_at(ms: u64) -> KeyState {
-    minted(&PutRequest { issued: Hlc::from_ms(ms), ..put(9_000, "ahead") })
+    let write = Write {
+        rid: RequestId { writer: 2, seq: ms },
+        issued: Hlc::from_ms(ms),
+        expires: None,
+        body: VersionBody::Value("ahead".into()),
+        seen: Supersedes::Older,
+        retry: false,
+    };
+    let mut state = KeyState::default();
+    state.mint(DotAuthor { node: node(2), life: InstanceId(1) }, ms, &write).unwrap();
+    state
 }
 
 /// Answers a read of the local replica and another one, whose states differ. Returns the last messages.
