@@ -267,8 +267,12 @@ fn verify_sequential(env: &mut Env<'_>, operation: &TypedOperation, replies: &[R
             let Some(state) = &change.replacement else { return };
             // The state of a `Set` in timestamp order still has the changes with later timestamps.
             let is_later = |it: &Change| request.is_in_timestamp_order && it.last > change.last;
+            // A watermark does not show which of two replacements with its timestamp will win.
+            let is_tied =
+                |it: &Change| it.mark == Mark::Plain && it.last == change.last && !std::ptr::eq(it, change);
             let is_passed = |it: &Change| {
-                it.fate == ChangeFate::Lost || (it.mark.is_covered_by(state, it.last) && !is_later(it))
+                let is_replaced = it.mark.is_covered_by(state, it.last) && !is_later(it) && !is_tied(it);
+                it.fate == ChangeFate::Lost || is_replaced
             };
             if !history.changes.iter().all(is_passed) {
                 return;
