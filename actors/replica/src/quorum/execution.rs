@@ -10,7 +10,7 @@
 
 use super::footprint;
 use super::merge::{merge, replacement};
-use super::mint::{is_hidden, mint};
+use super::mint::mint;
 use super::operation::{KeyOperation, OperationError, complete, decode_metadata, digest, encoded, newest};
 use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::{is_covered, is_dead};
@@ -27,7 +27,7 @@ use bytes::Bytes;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoreOutcome {
     Merged,
-    /// Merged, but below a timestamp from a wrong clock, which their minter has missed.
+    /// Merged, but below a timestamp from a wrong clock, which their minter has missed (I-337).
     Hidden,
 }
 
@@ -104,14 +104,15 @@ impl KeyOperation {
             shard.append_encoded(key, StateSummary::of_outline(key, &outline), sent, stored, out);
             return Ok(StoreOutcome::Merged);
         }
+        let merged = merge(stored, sent, shard.minter, is_linearizable, due_by_ms, out)?;
+        if let Some((state, bytes)) = merged.changed {
+            shard.append(key, &state, &bytes, stored, out);
+        }
         // Only a coordinator may have a client to answer.
         let may_report = shard.reports_hidden_writes && self.requester.from.role == Role::Coordinator;
         let max_drift_ms = shard.config.limits.max_drift_ms;
-        let is_hidden = may_report && !is_linearizable && is_hidden(stored, sent, now, max_drift_ms)?;
-        let merged = merge(stored, sent, shard.minter, is_linearizable, due_by_ms, out)?;
-        if let Some((state, bytes)) = merged {
-            shard.append(key, &state, &bytes, stored, out);
-        }
+        let is_missed = merged.stored_newest.is_far_ahead(merged.sent_newest, now.wall_ms, max_drift_ms);
+        let is_hidden = is_missed && may_report && !is_linearizable;
         Ok(if is_hidden { StoreOutcome::Hidden } else { StoreOutcome::Merged })
     }
 

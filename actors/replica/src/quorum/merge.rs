@@ -9,8 +9,8 @@
 use super::operation::{OperationError, complete, updated};
 use crate::shard::{Minter, StoredState};
 use anser_machine::{Count, Outbox};
-use anser_model::KeyState;
 use anser_model::state::{MergeOutcome, Outline};
+use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
 use anser_storage::Stored;
 use bytes::Bytes;
@@ -29,7 +29,17 @@ pub(super) fn replacement<'a>(
     (is_newer && !may_shrink && !has_unknown_dot).then_some(outline)
 }
 
-/// Returns the merged state and its encoding, or `None` if that is the stored state.
+/// The result of [`merge`].
+#[derive(Debug, Default)]
+pub(super) struct Merged {
+    /// The merged state and its encoding, or `None` if that is the stored state.
+    pub changed: Option<(KeyState, Bytes)>,
+    /// The newest timestamps of the stored and the sent state, if they were compared.
+    pub stored_newest: Hlc,
+    pub sent_newest: Hlc,
+}
+
+/// Merges `sent` into the stored state.
 pub(super) fn merge(
     stored: &StoredState,
     sent: &Bytes,
@@ -37,35 +47,38 @@ pub(super) fn merge(
     is_linearizable: bool,
     due_by_ms: Option<u64>,
     out: &mut Outbox,
-) -> Result<Option<(KeyState, Bytes)>, OperationError> {
+) -> Result<Merged, OperationError> {
     let current = stored.entry.as_ref().and_then(Stored::state);
     // The encoding is canonical, so equal states are recognized without decoding them.
     if current == Some(sent) && due_by_ms.and_then(|ms| KeyState::encoded_shrunk(sent, ms)).is_none() {
-        return Ok(None);
+        return Ok(Merged::default());
     }
     let shrink = |state: &mut KeyState| due_by_ms.is_some_and(|ms| state.shrink(ms));
     let mut other = decode_sent(sent, minter, is_linearizable)?;
     if stored.entry.is_none() {
         let encoded = if shrink(&mut other) { other.encode() } else { sent.clone() };
-        return Ok((other != KeyState::default()).then_some((other, encoded)));
+        let changed = (other != KeyState::default()).then_some((other, encoded));
+        return Ok(Merged { changed, ..Merged::default() });
     }
     if other.has_cells() {
         // Cells may build on the stored values.
         complete(stored)?;
     }
     // Shrinking follows the merge, since either side may hold a renewal of the other's value.
-    let (state, (merged, is_shrunk)) = updated(stored, |state| (state.merge(&other), shrink(state)))?;
+    let (state, (stored_newest, merged, is_shrunk)) =
+        updated(stored, |state| (state.newest(), state.merge(&other), shrink(state)))?;
+    let unchanged = Merged { changed: None, stored_newest, sent_newest: other.newest() };
     // The empty values of a head differ from the sent ones, which is no clash.
     if current.is_some() || !is_shrunk {
         count_clashes(merged, out);
     }
     if !merged.changed && !is_shrunk {
-        return Ok(None);
+        return Ok(unchanged);
     }
     // Usually the sender had seen the whole stored state, and its encoding can be reused.
     let encoded = if state == other { sent.clone() } else { state.encode() };
     let is_stub_again = is_shrunk && current == Some(&encoded);
-    Ok((!is_stub_again).then_some((state, encoded)))
+    Ok(Merged { changed: (!is_stub_again).then_some((state, encoded)), ..unchanged })
 }
 
 /// Decodes a state from another node, and checks that this shard may merge it.

@@ -123,19 +123,3 @@ fn check_superseded(state: &KeyState, write: &Write, max_drift_ms: u64) -> Resul
     // The reissued write must also follow the cells and versions above the watermark.
     if is_behind { Err(Refusal::ClockBehind(state.newest())) } else { Ok(()) }
 }
-
-/// Whether the minter of the `sent` state has missed a timestamp from a wrong clock (I-337).
-pub(super) fn is_hidden(
-    stored: &StoredState,
-    sent: &[u8],
-    now: Now,
-    max_drift_ms: u64,
-) -> Result<bool, OperationError> {
-    let stored = newest(stored)?;
-    // Nearly always true, which saves decoding the sent state.
-    if !stored.is_far_ahead(Hlc::default(), now.wall_ms, max_drift_ms) {
-        return Ok(false);
-    }
-    let sent = KeyState::decode_without_values(sent).map_err(|_| Refusal::NotAllowed)?;
-    Ok(stored.is_far_ahead(sent.newest(), now.wall_ms, max_drift_ms))
-}
