@@ -14,6 +14,11 @@
 //! Invariants I-4 (a version that one side superseded never returns from the other) and I-5 (merging is
 //! commutative, associative and idempotent over reachable states). The `superseded` module describes the cost
 //! of bounding the set of superseded request IDs.
+//!
+//! One exception to associativity: a request that is repeated through another gateway has copies with
+//! different timestamps, and a watermark may lie between them. The later copy then remains as a sibling,
+//! unless it is joined with the earlier one and meets a state that has dropped that. Replicas converge either
+//! way, and I-3 holds, since the copies are one write, which the watermark has superseded.
 
 use super::{Dots, KeyState, MergeOutcome, Version, VersionBody};
 use crate::context::Context;

@@ -155,3 +155,37 @@ fn copy_above_the_watermark_survives_a_merge_in_either_order() {
     late.merge(&early);
     assert_eq!(late, merged);
 }
+
+#[test]
+fn joined_copies_are_superseded_with_the_earlier_one() {
+    let merged = |one: &KeyState, other: &KeyState| {
+        let mut merged = one.clone();
+        merged.merge(other);
+        merged
+    };
+    // One request has reached two gateways, before and after a blind write.
+    let copy = |issued_ms| Write { issued: Hlc::from_ms(issued_ms), ..write(1, Supersedes::Nothing) };
+    let mut early = KeyState::default();
+    early.mint(actor(1), 1, &copy(3)).unwrap();
+    let mut late = minted(2, &[(5, Supersedes::Older)]);
+    let dropped = merged(&early, &late);
+    late.mint(actor(2), 2, &copy(7)).unwrap();
+    late.mint(actor(2), 3, &write(8, Supersedes::Nothing)).unwrap();
+
+    // Only the repeated request is removed.
+    let joined = merged(&early, &late);
+    assert_eq!(live(&joined), [1, 5, 8]);
+    let removed = merged(&joined, &dropped);
+    assert_eq!(live(&removed), [5, 8]);
+    assert_eq!(merged(&dropped, &joined), removed);
+
+    // A repeat at a replica that has the earlier copy has the same result.
+    assert_eq!(early.mint(actor(1), 2, &copy(7)), Ok(Minted::Known));
+    assert_eq!(live(&dropped), [5]);
+
+    // Another order keeps the later copy, but the replicas converge.
+    let kept = merged(&early, &merged(&late, &dropped));
+    assert_eq!(live(&kept), [1, 5, 8]);
+    assert_eq!(merged(&kept, &removed), removed);
+    assert_eq!(merged(&removed, &kept), removed);
+}
