@@ -102,9 +102,15 @@ pub(super) static REFUSALS: &[RefusedCommands] = &[
         class: Probe,
     },
     RefusedCommands {
-        names: "config|set config|rewrite config|resetstat",
-        reason: "settings cannot be changed through the gateway",
-        remedy: "edit the node's configuration file",
+        names: "config|set config|rewrite",
+        reason: "Anser has neither the settings of Redis nor keyspace notifications",
+        remedy: "omit the command; to follow a key, use `anser watch`",
+        class: Unsupported,
+    },
+    RefusedCommands {
+        names: "config|resetstat",
+        reason: "statistics cannot be reset",
+        remedy: "subtract an earlier reading",
         class: Unsupported,
     },
     RefusedCommands {
@@ -139,3 +145,16 @@ pub(super) static REFUSALS: &[RefusedCommands] = &[
         class: Probe,
     },
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::{Bytes, Frame};
+
+    #[test]
+    fn refusal_of_keyspace_notifications_names_no_setting() {
+        let request = ["CONFIG", "SET", "notify-keyspace-events", "Ex"].map(Bytes::from);
+        let Err(Frame::Error(error)) = crate::parse(&request, 0) else { panic!("expected a refusal") };
+        let text = error.to_string();
+        assert!(text.contains("keyspace notifications") && !text.contains("configuration file"), "{text}");
+    }
+}
