@@ -103,7 +103,7 @@ def script_cases(is_linearizable: bool) -> Iterator[Case]:
         ("8,000 results", "return (pcall(unpack, {}, 1, 8000))", False),
         ("a result of 64 tables", "local t = {} for i = 2, 64 do t = {t} end return t", False),
         ("a result of 65 tables", "local t = {} for i = 2, 65 do t = {t} end return t", True),
-        ("40 MiB of memory", "pcall(string.rep, 'x', 40 * 2 ^ 20)", True),
+        ("160 MiB of memory", "pcall(string.rep, 'x', 160 * 2 ^ 20)", True),
         ("60 million instructions", "pcall(function() for i = 1, 6e7 do end end)", True),
         ("5 MiB of messages", "for i = 1, 5 do redis.pcall('PUBLISH', 'news', ('x'):rep(2 ^ 20)) end", True),
         ("a text of 70 KiB", " " * (70 << 10), True),

@@ -29,4 +29,4 @@ pub use halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
 pub use listing::PatternMatches;
 pub use snapshot::LoadedKeys;
 pub use step::KeyStep;
-pub use workspace::{Workspace, WorkspaceLimits};
+pub use workspace::{CommandWork, Workspace, WorkspaceLimits};

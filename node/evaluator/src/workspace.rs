@@ -41,6 +41,15 @@ impl Default for WorkspaceLimits {
     }
 }
 
+/// The size of the work that commands have done.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommandWork {
+    /// The distinct keys of the whole call, including absent ones.
+    pub keys: usize,
+    /// The data in the commands and replies of one workspace or fork.
+    pub moved_bytes: usize,
+}
+
 /// An evaluation in progress. After a [`Halt`] it must be discarded.
 #[derive(Clone, Debug)]
 pub struct Workspace {
@@ -55,6 +64,7 @@ pub struct Workspace {
     writes: BTreeMap<Key, Vec<Command>>,
     reply_bytes: usize,
     written_bytes: usize,
+    moved_bytes: usize,
 }
 
 impl Workspace {
@@ -70,6 +80,7 @@ impl Workspace {
             writes: BTreeMap::new(),
             reply_bytes: 0,
             written_bytes: 0,
+            moved_bytes: 0,
         }
     }
 
@@ -121,6 +132,7 @@ impl Workspace {
     pub fn execute(&mut self, key: &Key, command: Command) -> Result<Reply, Halt> {
         self.advance_seed();
         self.prepare(key)?;
+        let command_bytes = command.payload_bytes();
         let source = self.state.sources.get_mut(key).ok_or(Halt::Missing)?;
         let reply = if command.is_read() {
             let (reply, faults) = source.copy.read(&command, &source.pages, &self.environment);
@@ -148,6 +160,7 @@ impl Workspace {
             }
             reply
         };
+        self.moved_bytes = self.moved_bytes.saturating_add(command_bytes + reply.payload_bytes());
         match reply {
             Reply::Rejected(rejection) if rejection.is_limit() => Err(Refusal::Rejected(rejection).into()),
             reply => Ok(reply),
@@ -217,6 +230,11 @@ impl Workspace {
         move || footprint.key_count()
     }
 
+    /// The work so far, with which the limits of a script grow.
+    pub fn work(&self) -> CommandWork {
+        CommandWork { keys: self.footprint.key_count(), moved_bytes: self.moved_bytes }
+    }
+
     /// A key that the steps of this call have used, and that is not among `known`.
     pub fn key_besides(&self, known: &[Key]) -> Option<Key> {
         self.footprint.key_besides(known)
@@ -258,6 +276,7 @@ impl Workspace {
             listing: Arc::clone(&self.listing),
             expired: Vec::new(),
             writes: BTreeMap::new(),
+            moved_bytes: 0,
             ..*self
         }
     }

@@ -4,37 +4,44 @@
 //! its memory limit bounds. Once a run is stopped every check fails, so `pcall` cannot continue it.
 
 use crate::cache::SOURCE_BYTES_MAX;
-use anser_evaluator::Halt;
+use crate::cpu_timer::CpuTimer;
+use anser_evaluator::{CommandWork, Halt};
 use anser_resp::ErrorReply;
 use mlua::Lua;
 use std::cell::{Cell, OnceCell};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The number of Lua instructions between checks. It is small because one instruction can compare or
 /// concatenate megabytes.
 pub(crate) const HOOK_INSTRUCTIONS: u32 = 32;
 /// The memory of an element of a Lua array.
 const ELEMENT_BYTES: usize = 16;
+/// A run gets its time and its instructions once more for each multiple of this many distinct keys.
+const KEYS_PER_ALLOWANCE: usize = 8192;
+/// The same for the data that its commands have read and written.
+const MOVED_BYTES_PER_ALLOWANCE: usize = 16 << 20;
+/// No run gets more than this multiple of its time and its instructions.
+const ALLOWANCES_MAX: u32 = 5;
 
 /// The resources that one run may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScriptLimits {
     /// The size of the Lua heap, and separately of the reply.
     pub memory_bytes_max: usize,
-    /// The number of Lua instructions and pattern matching steps.
+    /// The number of Lua instructions and pattern matching steps. It grows like the time.
     pub instructions_max: u64,
     /// The memory of the published messages.
     pub published_bytes_max: usize,
-    /// The running time.
+    /// The CPU time. A run that uses many keys or much data gets a small multiple of it.
     pub time_max: Duration,
-    /// The running time after which a run counts as long. Only a few long runs execute at a time.
+    /// The CPU time after which a run counts as long. Only a few long runs execute at a time.
     pub short_time_max: Duration,
 }
 
 impl Default for ScriptLimits {
     fn default() -> ScriptLimits {
         ScriptLimits {
-            memory_bytes_max: 32 << 20,
+            memory_bytes_max: 128 << 20,
             instructions_max: 50_000_000,
             published_bytes_max: 4 << 20,
             time_max: Duration::from_secs(1),
@@ -95,7 +102,9 @@ pub enum Stop {
 /// The remaining resources of the current run.
 pub(crate) struct ScriptBudget {
     limits: ScriptLimits,
-    started: Instant,
+    timer: CpuTimer,
+    /// The multiple of its time and its instructions that the run may use.
+    allowances: Cell<u32>,
     instructions: Cell<u64>,
     /// The size of the heap at which [`make_room`] collects its garbage.
     collect_at_bytes: Cell<usize>,
@@ -108,7 +117,8 @@ impl ScriptBudget {
     pub(crate) fn new(limits: ScriptLimits, may_continue: Box<dyn Fn() -> bool>) -> ScriptBudget {
         ScriptBudget {
             limits,
-            started: Instant::now(),
+            timer: CpuTimer::start(),
+            allowances: Cell::new(1),
             instructions: Cell::new(0),
             collect_at_bytes: Cell::new(next_collection_bytes(0, limits.memory_bytes_max)),
             stop: OnceCell::new(),
@@ -121,16 +131,32 @@ impl ScriptBudget {
     }
 
     fn exceeded(&self) -> Option<Stop> {
-        let limits = &self.limits;
-        let elapsed = self.started.elapsed();
-        if self.instructions.get() > limits.instructions_max {
-            Some(Stop::Instructions(limits.instructions_max))
-        } else if elapsed > limits.time_max {
-            Some(Stop::Time(limits.time_max))
+        let allowances = self.allowances.get();
+        let instructions_max = self.limits.instructions_max.saturating_mul(allowances.into());
+        let time_max = self.limits.time_max.saturating_mul(allowances);
+        let is_long = || self.timer.used() > self.limits.short_time_max;
+        self.timer.refresh(if is_long() { time_max } else { time_max.min(self.limits.short_time_max) });
+        if self.instructions.get() > instructions_max {
+            Some(Stop::Instructions(instructions_max))
+        } else if self.timer.used() > time_max {
+            Some(Stop::Time(time_max))
         } else {
-            (elapsed > limits.short_time_max && !(self.may_continue)()).then_some(Stop::Interrupted)
+            (is_long() && !(self.may_continue)()).then_some(Stop::Interrupted)
         }
     }
+}
+
+/// Extends the limits of a run for the work of its commands so far.
+pub(crate) fn credit(lua: &Lua, work: CommandWork) {
+    if let Some(budget) = lua.app_data_ref::<ScriptBudget>() {
+        budget.allowances.set(allowances(work));
+    }
+}
+
+/// Commands earn nothing by their number, so that an endless loop of them ends as early as any other.
+fn allowances(work: CommandWork) -> u32 {
+    let earned = work.keys / KEYS_PER_ALLOWANCE + work.moved_bytes / MOVED_BYTES_PER_ALLOWANCE;
+    u32::try_from(1 + earned).unwrap_or(u32::MAX).min(ALLOWANCES_MAX)
 }
 
 /// Accounts for work, and fails if the run must end.
@@ -186,4 +212,18 @@ pub(crate) fn stop(lua: &Lua, reason: Stop) -> mlua::Error {
         budget.stop.get_or_init(|| reason.clone());
     }
     mlua::Error::external(reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CommandWork, allowances};
+
+    #[test]
+    fn limits_grow_with_keys_and_data_up_to_a_bound() {
+        for (keys, moved_mib, expected) in
+            [(0, 0, 1), (8191, 15, 1), (8192, 0, 2), (8192, 32, 4), (32_768, 0, 5), (262_144, 1024, 5)]
+        {
+            assert_eq!(allowances(CommandWork { keys, moved_bytes: moved_mib << 20 }), expected);
+        }
+    }
 }

@@ -10,6 +10,7 @@
 mod budget;
 mod cache;
 mod convert;
+mod cpu_timer;
 mod invocation;
 mod json;
 mod library;

@@ -6,7 +6,7 @@
 use crate::budget::{ScriptLimits, Stop};
 use crate::invocation::{Invocation, ScriptOutcome, ServerInfo};
 use crate::json;
-use anser_evaluator::{KeyStep, Refusal, Workspace};
+use anser_evaluator::{CommandWork, KeyStep, Refusal, Workspace};
 use anser_model::ring::Permission;
 use anser_resp::{
     Action, Blocking, ConnectionAction, ErrorClass, ErrorReply, Frame, KeyspaceAction, Pattern, Protocol,
@@ -94,6 +94,10 @@ impl ScriptSession {
     pub(crate) fn finish(self, reply: Frame) -> ScriptOutcome {
         let caught = if reply.is_refusal() { None } else { self.last_refusal };
         ScriptOutcome { reply, publications: self.publications, caught, workspace: self.workspace }
+    }
+
+    pub(crate) fn work(&self) -> CommandWork {
+        self.workspace.work()
     }
 
     /// Executes a request. A listing halts once `may_continue` returns false.

@@ -75,6 +75,7 @@ fn execute(lua: &Lua, values: &MultiValue) -> mlua::Result<Called> {
         Ok(arguments) => session(lua)?.call(&arguments, &|| budget::spend(lua, 0).is_ok()),
         Err(text) => Ok(Called::Replied(Frame::error(text))),
     };
+    budget::credit(lua, session(lua)?.work());
     called.map_err(|reason| budget::stop(lua, reason))
 }
 

@@ -46,6 +46,16 @@ fn endless_scripts_end_whatever_they_catch_or_call() {
 }
 
 #[test]
+fn script_that_moves_much_data_gets_more_instructions_up_to_a_bound() {
+    let mut client = Client::new(ScriptLimits { instructions_max: 20_000, ..patient() });
+    let script = "redis.call('set', KEYS[1], ('x'):rep(2 ^ 19))
+        for i = 1, ARGV[1] do redis.call('get', KEYS[1]) end while true do end";
+    for (reads, limit) in [("1", 20_000), ("40", 40_000), ("200", 100_000)] {
+        assert_eq!(client.run(script, &[reads]).unwrap_err(), Stop::Instructions(limit));
+    }
+}
+
+#[test]
 fn slow_operations_end_at_the_time_limit() {
     let time_max = Duration::from_millis(30);
     let mut client = Client::new(ScriptLimits { time_max, instructions_max: u64::MAX, ..patient() });
