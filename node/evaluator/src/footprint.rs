@@ -9,6 +9,7 @@ use anser_model::types::pages::PageRef;
 use anser_proto::consensus::limits::check_keys;
 use anser_resp::Pattern;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// A script continues for this many commands after a fault, to find further missing pages. Not for longer,
@@ -85,12 +86,17 @@ impl CallFootprint {
 
     /// The used keys with a prefix.
     pub(crate) fn keys_with_prefix(&self, prefix: &[u8]) -> Vec<Key> {
-        self.usage().keys.iter().filter(|key| key.as_bytes().starts_with(prefix)).cloned().collect()
+        // A prefix that is no key is empty, or too long for any match.
+        let start = Key::new(prefix.to_vec()).map_or(Bound::Unbounded, Bound::Included);
+        let usage = self.usage();
+        let following = usage.keys.range::<Key, _>((start, Bound::Unbounded));
+        following.take_while(|key| key.as_bytes().starts_with(prefix)).cloned().collect()
     }
 
     /// A used key that is not among `known`.
     pub(crate) fn key_besides(&self, known: &[Key]) -> Option<Key> {
-        self.usage().keys.iter().find(|key| !known.contains(key)).cloned()
+        let known: BTreeSet<&Key> = known.iter().collect();
+        self.usage().keys.iter().find(|key| !known.contains(*key)).cloned()
     }
 
     pub(crate) fn take(&self) -> CallUsage {

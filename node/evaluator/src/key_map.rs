@@ -1,16 +1,16 @@
 //! A map by key whose clones share most of their memory.
 //!
-//! Each script of a block runs in a clone of the block's keys. With a plain map, a block of thousands of
-//! scripts would take quadratic time.
+//! Each call of a batch runs in a clone of the batch's keys, and so does a script that may have to start
+//! again. With a plain map, each of them would copy all entries.
 
 use anser_model::Key;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
-/// The square root of a transaction's limit on keys. A clone copies the buckets' pointers, and its first
-/// change copies one bucket.
-const BUCKETS: u64 = 64;
+/// The square root of the 262,144 keys that a call may use. A clone copies the pointers of the buckets in
+/// use, and its first change copies one bucket.
+const BUCKETS: u64 = 512;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyMap<V> {
@@ -53,7 +53,7 @@ mod tests {
         }
         let mut clone = original.clone();
         *clone.get_mut(&key(7)).unwrap() = Arc::new(1);
-        assert!(Arc::strong_count(&shared) < 4096 + 128);
+        assert!(Arc::strong_count(&shared) < 4096 + 32);
         assert_eq!(original.get(&key(7)), Some(&shared));
         assert_eq!((0..4096).map(|number| **clone.get(&key(number)).unwrap()).sum::<u8>(), 1);
     }

@@ -133,13 +133,14 @@ impl Workspace {
         self.advance_seed();
         self.prepare(key)?;
         let command_bytes = command.payload_bytes();
-        let source = self.state.sources.get_mut(key).ok_or(Halt::Missing)?;
         let reply = if command.is_read() {
+            let source = self.state.sources.get(key).ok_or(Halt::Missing)?;
             let (reply, faults) = source.copy.read(&command, &source.pages, &self.environment);
             self.footprint.add_faults(key, faults);
             reply
         } else {
             // Only a write needs its own copy of the value.
+            let source = self.state.sources.get_mut(key).ok_or(Halt::Missing)?;
             let content = Arc::make_mut(&mut source.copy);
             let needs_tombstone = is_absent_delete(&command, content.entry.as_ref(), &self.environment);
             let old_expiry_ms = content.entry.as_ref().and_then(|entry| entry.expires_at_ms);
@@ -281,6 +282,19 @@ impl Workspace {
         }
     }
 
+    /// Like [`Workspace::fork`], but moves the keys, so that the fork's writes need not copy their values.
+    /// This workspace has no keys until it has joined the fork.
+    pub fn lend(&mut self) -> Workspace {
+        let state = mem::take(&mut self.state);
+        Workspace { state, ..self.fork() }
+    }
+
+    /// Like `clone`, but moves the keys. This workspace can run no further step.
+    pub fn take(&mut self) -> Workspace {
+        let state = mem::take(&mut self.state);
+        Workspace { state, ..self.clone() }
+    }
+
     /// A fork for another call, which has its own limits. Also returns the footprint of that call.
     pub(crate) fn fork_call(&mut self) -> (Workspace, CallFootprint) {
         let footprint = CallFootprint::default();
@@ -381,5 +395,29 @@ impl Workspace {
         }
         self.writes.entry(key.clone()).or_default().push(write);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, Frame, LoadedKeys, Workspace, WorkspaceLimits};
+    use crate::tests::{ENVIRONMENT, key, step};
+
+    #[test]
+    fn lent_fork_writes_in_place_and_has_the_seed_of_a_copy() {
+        let snapshot = LoadedKeys { is_open: true, ..LoadedKeys::default() };
+        let mut workspace = Workspace::new(&snapshot, ENVIRONMENT, WorkspaceLimits::default());
+        let address = |it: &Workspace| Arc::as_ptr(&it.state.sources.get(&key("jobs")).unwrap().copy);
+        workspace.run(&step("RPUSH jobs a")).unwrap();
+        let original = address(&workspace);
+        for length in 2..10 {
+            let seed = workspace.clone().fork().seed();
+            let mut lent = workspace.lend();
+            let mut running = lent.take();
+            assert_eq!(running.seed(), seed);
+            assert_eq!(running.call(&step("RPUSH jobs a")), Ok(Frame::Integer(length)));
+            workspace.join(running);
+            assert_eq!(address(&workspace), original);
+        }
     }
 }

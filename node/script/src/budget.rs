@@ -94,7 +94,7 @@ pub enum Stop {
     /// The interpreter did not start, or has panicked.
     #[error("the interpreter failed: {0}; please report this bug")]
     Failed(String),
-    /// The scheduler ended a long run, and decides whether to repeat it. No caller gets this.
+    /// The scheduler ended a long run. Only [`Scripts::run_once`](crate::Scripts::run_once) returns this.
     #[error("the script was interrupted")]
     Interrupted,
 }

@@ -94,6 +94,12 @@ impl Scripts {
         self.pool.run(invocation).await
     }
 
+    /// Like [`Scripts::run`], but keeps no copy of the workspace, so the script changes its values in place.
+    /// A long run for which the node has no place therefore ends with [`Stop::Interrupted`].
+    pub async fn run_once(&self, invocation: Invocation) -> Result<ScriptOutcome, Stop> {
+        self.pool.run_once(invocation).await
+    }
+
     fn cache(&self) -> MutexGuard<'_, ScriptCache> {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -3,13 +3,15 @@
 //! Invariant: long runs occupy at most [`LONG_RUNS_MAX`] of [`THREADS_MAX`] threads, so endless scripts do
 //! not hold up short ones. A run that turns out to be long while all those places are taken is interrupted,
 //! and starts again when one is free. Not time slices, since Lua 5.1 cannot suspend a run from a hook.
+//! A run that has consumed its workspace cannot start again, and leaves that to its caller.
 
 use crate::budget::{ScriptBudget, ScriptLimits, Stop};
 use crate::cache::Script;
 use crate::invocation::{Invocation, ScriptOutcome};
 use crate::sandbox::Sandbox;
+use anser_evaluator::Workspace;
 use anser_resp::Frame;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
@@ -31,6 +33,17 @@ const STACK_BYTES: usize = 16 << 20;
 enum Task {
     Compile(Script),
     Run(Box<Invocation>),
+    /// With the invocation's workspace, until the script starts.
+    RunOnce(Box<Invocation>, RefCell<Option<Box<Workspace>>>),
+}
+
+impl Task {
+    fn can_start_again(&self) -> bool {
+        match self {
+            Task::Compile(_) | Task::Run(_) => true,
+            Task::RunOnce(_, workspace) => workspace.borrow().is_some(),
+        }
+    }
 }
 
 /// The result of a [`Task`] of the same kind.
@@ -96,7 +109,16 @@ impl Pool {
     }
 
     pub(crate) async fn run(&self, invocation: Invocation) -> Result<ScriptOutcome, Stop> {
-        match self.execute(Task::Run(Box::new(invocation))).await? {
+        self.execute_run(Task::Run(Box::new(invocation))).await
+    }
+
+    pub(crate) async fn run_once(&self, mut invocation: Invocation) -> Result<ScriptOutcome, Stop> {
+        let workspace = RefCell::new(Some(Box::new(invocation.workspace.take())));
+        self.execute_run(Task::RunOnce(Box::new(invocation), workspace)).await
+    }
+
+    async fn execute_run(&self, task: Task) -> Result<ScriptOutcome, Stop> {
+        match self.execute(task).await? {
             Product::Ran(outcome) => Ok(*outcome),
             Product::Compiled(_) => unreachable!("the script was run"),
         }
@@ -155,7 +177,7 @@ impl Shared {
             let mut queues = self.queues();
             queues.long_runs -= usize::from(running.is_long.get());
             let Some(Running { job, .. }) = Rc::into_inner(running) else { continue };
-            if matches!(outcome, Err(Stop::Interrupted)) {
+            if matches!(outcome, Err(Stop::Interrupted)) && job.task.can_start_again() {
                 queues.repeat(job);
             } else {
                 drop(queues);
@@ -204,7 +226,17 @@ impl Shared {
             let budget = ScriptBudget::new(self.limits, may_continue);
             let result = match task {
                 Task::Compile(script) => current.check(script, budget).map(Product::Compiled),
-                Task::Run(invocation) => current.run(invocation, budget).map(Box::new).map(Product::Ran),
+                Task::Run(invocation) => {
+                    let copy = || invocation.workspace.clone();
+                    current.run(invocation, copy, budget).map(Box::new).map(Product::Ran)
+                }
+                Task::RunOnce(invocation, workspace) => {
+                    let take = || match workspace.take() {
+                        Some(workspace) => *workspace,
+                        None => unreachable!("a run without its workspace does not start again"),
+                    };
+                    current.run(invocation, take, budget).map(Box::new).map(Product::Ran)
+                }
             };
             *sandbox = Some(current).filter(Sandbox::is_reusable);
             mlua::Result::Ok(result)

@@ -9,6 +9,7 @@ use crate::cache::Script;
 use crate::invocation::{Invocation, ScriptOutcome};
 use crate::session::{CommandError, MissingFeature, ScriptSession};
 use crate::{convert, library};
+use anser_evaluator::Workspace;
 use anser_resp::{ErrorClass, Frame};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
@@ -70,17 +71,23 @@ impl Sandbox {
         })
     }
 
+    /// Runs a script. It asks for its `workspace` only after its compilation, which may be interrupted.
     pub(crate) fn run(
         &mut self,
         invocation: &Invocation,
+        workspace: impl FnOnce() -> Workspace,
         budget: ScriptBudget,
     ) -> Result<ScriptOutcome, Stop> {
-        self.lua.set_app_data(ScriptSession::new(invocation, &self.limits));
-        let reply = self.within(budget, |sandbox| sandbox.call(invocation));
+        let reply = self.within(budget, |sandbox| {
+            let function = sandbox.compile(&invocation.script)?;
+            sandbox.lua.set_app_data(ScriptSession::new(invocation, workspace(), &sandbox.limits));
+            sandbox.call(invocation, function)
+        });
         self.lua.remove_app_data::<ErrorLine>();
         let session = self.lua.remove_app_data::<ScriptSession>();
+        let reply = reply?;
         let session = session.ok_or_else(|| Stop::Failed("the run has lost its state".to_owned()))?;
-        Ok(session.finish(reply?))
+        Ok(session.finish(reply))
     }
 
     fn within(
@@ -98,8 +105,7 @@ impl Sandbox {
         }
     }
 
-    fn call(&mut self, invocation: &Invocation) -> mlua::Result<Frame> {
-        let function = self.compile(&invocation.script)?;
+    fn call(&self, invocation: &Invocation, function: Function) -> mlua::Result<Frame> {
         let lua = &self.lua;
         let keys = convert::sequence(lua, invocation.keys.iter().map(|key| lua.create_string(key)))?;
         let arguments = convert::sequence(lua, invocation.arguments.iter().map(|it| lua.create_string(it)))?;

@@ -72,11 +72,11 @@ pub(crate) struct ScriptSession {
 }
 
 impl ScriptSession {
-    pub(crate) fn new(invocation: &Invocation, limits: &ScriptLimits) -> ScriptSession {
+    pub(crate) fn new(invocation: &Invocation, workspace: Workspace, limits: &ScriptLimits) -> ScriptSession {
         ScriptSession {
             protocol: Protocol::Resp2,
             // A run that is repeated with one more key must choose the same keys again.
-            random: fastrand::Rng::with_seed(invocation.workspace.seed()),
+            random: fastrand::Rng::with_seed(workspace.seed()),
             logged: 0,
             json: json::JsonSettings::default(),
             has_written: false,
@@ -86,7 +86,7 @@ impl ScriptSession {
             published_bytes_max: limits.published_bytes_max,
             permission: invocation.permission,
             server: Arc::clone(&invocation.server),
-            workspace: invocation.workspace.clone(),
+            workspace,
             is_read_only: invocation.is_read_only || invocation.script.is_read_only,
         }
     }

@@ -25,6 +25,7 @@ mod combined;
 mod commit;
 mod executor;
 mod failure;
+mod lending;
 mod listing;
 mod pace;
 mod patience;

@@ -4,7 +4,7 @@ use super::*;
 use crate::budget::ScriptBudget;
 use crate::cache::Script;
 use crate::sandbox::Sandbox;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 
 const SPIN: &str = "local function spin() while true do end end ";
 
@@ -136,7 +136,11 @@ fn scripts_leave_nothing_behind_in_their_interpreter() {
         let workspace = template.workspace.fork();
         let script = Script::new(source.as_bytes()).unwrap();
         let invocation = Invocation { script, workspace, ..template.clone() };
-        match sandbox.run(&invocation, ScriptBudget::new(patient(), Box::new(|| true))) {
+        match sandbox.run(
+            &invocation,
+            || invocation.workspace.clone(),
+            ScriptBudget::new(patient(), Box::new(|| true)),
+        ) {
             Ok(outcome) => text(&outcome.reply, Protocol::Resp2),
             Err(stop) => stop.to_string(),
         }
@@ -206,4 +210,17 @@ fn interrupted_runs_start_again_and_write_once() {
             });
         }
     });
+}
+
+#[test]
+fn lent_run_reports_its_interruption_instead_of_starting_again() {
+    let limits = ScriptLimits { instructions_max: u64::MAX, short_time_max: Duration::ZERO, ..patient() };
+    let client = Client::new(limits);
+    let endless = client.invocation("while true do end", &[]).unwrap();
+    // One more than the places for long runs.
+    let mut runs: Vec<_> = (0..3).map(|_| Box::pin(client.scripts.run_once(endless.clone()))).collect();
+    let first = block_on(std::future::poll_fn(|cx| {
+        runs.iter_mut().map(|run| run.as_mut().poll(cx)).find(Poll::is_ready).unwrap_or(Poll::Pending)
+    }));
+    assert_eq!(first.unwrap_err(), Stop::Interrupted);
 }

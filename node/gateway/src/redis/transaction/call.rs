@@ -1,6 +1,7 @@
 //! A script with its arguments, and the commands on the script cache.
 
 use super::failure::Failure;
+use super::lending::Handover;
 use crate::redis::session::Session;
 use crate::redis::session::pubsub::HeldMessages;
 use crate::store::StoreError;
@@ -56,28 +57,36 @@ impl ScriptCall {
         self.names.iter().chain(&self.arguments).map(|bytes| size_of::<Bytes>() + bytes.len()).sum()
     }
 
-    /// Runs the script in a fork of a workspace. Returns its reply, and the fork.
+    /// Runs the script in a fork of a workspace, which joins it unless the script is stopped.
     pub(super) async fn invoke(
         &self,
         session: &Session,
-        fork: Workspace,
-    ) -> Result<(Frame, Workspace), Stop> {
+        workspace: &mut Workspace,
+        handover: Handover,
+    ) -> Result<Frame, Stop> {
         let _turn = session.script_turn.lock().await;
         let invocation = Invocation {
             script: self.script.clone(),
             keys: self.names.clone(),
             arguments: self.arguments.clone(),
-            workspace: fork,
+            workspace: match handover {
+                Handover::Copy => workspace.fork(),
+                Handover::Lend => workspace.lend(),
+            },
             is_read_only: self.is_read_only,
             permission: permission(session).unwrap_or(Permission::None),
             server: Arc::new(session.script_server()),
         };
-        let outcome = session.service.scripts.run(invocation).await?;
+        let outcome = match handover {
+            Handover::Copy => session.service.scripts.run(invocation).await?,
+            Handover::Lend => session.service.scripts.run_once(invocation).await?,
+        };
         self.publications.replace(outcome.publications);
         if let Some(error) = &outcome.caught {
             session.report_refusal(error);
         }
-        Ok((outcome.reply, outcome.workspace))
+        workspace.join(outcome.workspace);
+        Ok(outcome.reply)
     }
 }
 

@@ -4,6 +4,7 @@
 
 use super::call::ScriptCall;
 use super::failure::Failure;
+use super::lending::Lending;
 use crate::cause::Cause;
 use crate::redis::batches::LOCK_WAIT;
 use crate::redis::outcome::frame_bytes;
@@ -211,12 +212,14 @@ impl<'a> Plan<'a> {
         Err(StoreError::Refused(cause, text))
     }
 
-    /// Runs the items in a workspace. Returns one answer per item.
+    /// Runs the items in a workspace. Returns one answer per item. After an error, it may lack its keys.
     pub(super) async fn run(&self, workspace: &mut Workspace) -> Result<Vec<ItemAnswer>, Incomplete> {
         workspace.limit_replies(self.reply_bytes_max);
         let mut answers = Vec::with_capacity(self.items.len());
         let mut slice = TimeSlice::start();
-        for item in self.items {
+        let mut lending = Lending::new(self.items.iter().filter(|item| item.is_script()).count());
+        // `lending` bounds the number of rewinds.
+        while let Some(item) = self.items.get(answers.len()) {
             // A command may copy the whole value, and there may be thousands.
             slice.yield_if_spent().await;
             let answer = match item {
@@ -224,9 +227,15 @@ impl<'a> Plan<'a> {
                 Item::Command(key, command) => ItemAnswer::Reply(workspace.execute(key, command.clone())?),
                 Item::Step(step) => ItemAnswer::Frame(workspace.run(step)?),
                 Item::Script(call) => {
-                    let (reply, fork) = call.invoke(self.session, workspace.fork()).await?;
-                    workspace.join(fork);
-                    ItemAnswer::Frame(reply)
+                    let position = answers.len();
+                    let handover = lending.choose(position, workspace);
+                    match call.invoke(self.session, workspace, handover).await {
+                        Err(Stop::Interrupted) => {
+                            answers.truncate(lending.rewind(position, workspace).ok_or(Stop::Interrupted)?);
+                            continue;
+                        }
+                        reply => ItemAnswer::Frame(reply?),
+                    }
                 }
             };
             workspace.count_reply(answer.bytes())?;
