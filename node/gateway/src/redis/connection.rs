@@ -9,6 +9,7 @@ mod encoding;
 mod failed_reads;
 mod group;
 mod lanes;
+mod long_write;
 mod messages;
 mod open_reads;
 mod output;

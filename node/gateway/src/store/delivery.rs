@@ -123,9 +123,11 @@ impl<'a> StoreDelivery<'a> {
         if retry && self.is_write { StoreError::Unknown(error.to_string()) } else { error }
     }
 
-    /// Whether a client waits for a reply that its register keeps.
+    /// Whether a client waits for a reply that its register keeps, or for a patient write.
     pub(super) fn is_awaited(&self, driver: &RetryDriver) -> bool {
-        driver.awaits_kept_reply() && self.persistence.is_some_and(Persistence::is_awaited)
+        self.persistence.is_some_and(|persistence| {
+            (persistence.is_patient || driver.awaits_kept_reply()) && persistence.is_awaited()
+        })
     }
 
     pub(super) fn is_abandoned(&self, driver: &RetryDriver) -> bool {

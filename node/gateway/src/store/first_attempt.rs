@@ -106,6 +106,23 @@ impl Store {
         let delivery = StoreDelivery { start_by: None, failed, ..request.delivery() };
         self.deliver(delivery, request.key.clone(), request.commands.to_vec()).await
     }
+
+    /// Like [`Store::resume`], with a [patient](Persistence::patient) write.
+    pub(crate) async fn resume_patiently(
+        &self,
+        request: KeyCommands<'_>,
+        first: FirstAttempt,
+        failure: Attempt,
+        is_awaited: &dyn Fn() -> bool,
+    ) -> Result<Executed, StoreError> {
+        let failed = Some(Box::new((first.start, failure)));
+        let persistence = Persistence::patient(request.start_by, is_awaited);
+        let delivery =
+            StoreDelivery { start_by: None, failed, persistence: Some(persistence), ..request.delivery() };
+        let delivered = self.deliver(delivery, request.key.clone(), request.commands.to_vec());
+        // The first attempt holds the admission.
+        persistence.release_in_overtime(|| drop(first), delivered).await
+    }
 }
 
 impl<'a> KeyCommands<'a> {

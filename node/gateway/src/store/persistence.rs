@@ -28,6 +28,9 @@ pub(crate) struct Persistence<'a> {
     /// False if the sender knows that the reply need not be kept, although the commands suggest that. It
     /// saves the round that confirms the reply.
     pub may_keep_reply: bool,
+    /// Whether `has_client` also prolongs a request whose reply is not kept, for as long as nodes accept its
+    /// request ID.
+    pub is_patient: bool,
 }
 
 impl Persistence<'_> {
@@ -38,7 +41,12 @@ impl Persistence<'_> {
 
     /// The limits for a write whose last attempt ends at `until`.
     pub(crate) fn until(until: Instant) -> Persistence<'static> {
-        Persistence { until, abandoned: None, has_client: None, may_keep_reply: true }
+        Persistence { until, abandoned: None, has_client: None, may_keep_reply: true, is_patient: false }
+    }
+
+    /// Like [`Persistence::after`], but the write is also repeated for as long as `is_awaited` holds.
+    pub(crate) fn patient(start_by: Instant, is_awaited: &dyn Fn() -> bool) -> Persistence<'_> {
+        Persistence { has_client: Some(is_awaited), is_patient: true, ..Persistence::after(start_by) }
     }
 
     /// Awaits a request, and calls `release` if that outlasts these limits. A request whose reply is kept can
@@ -62,5 +70,6 @@ impl Persistence<'_> {
 
     pub(super) fn is_abandoned(self) -> bool {
         self.abandoned.is_some_and(CancellationToken::is_cancelled)
+            || (self.is_patient && Instant::now() >= self.until && !self.is_awaited())
     }
 }

@@ -41,8 +41,6 @@ const REFUSED_BYTES_MIN: usize = 16 << 10;
 const WORK_OVERHEAD_BYTES: usize = 384;
 /// A script counts as this many commands in flight, since it holds the whole value of its key.
 const SCRIPT_WEIGHT: usize = 16;
-/// The most repetitions of each part of a write that has more keys than the largest window.
-const PART_RETRIES_MAX: u8 = 4;
 
 enum Finished {
     Request { group: CommandGroup, result: Result<Vec<Reply>, StoreError> },
@@ -149,7 +147,7 @@ impl Pipeline {
             return self.reply(error.frame());
         }
         let ticket = self.replies.reserve();
-        self.enqueue(key, command, ticket, Form::Whole(render), arrival, 0);
+        self.enqueue(key, command, ticket, Form::Whole(render), arrival, None);
     }
 
     /// Adds a multi-key command, unless one of its parts is refused.
@@ -164,7 +162,7 @@ impl Pipeline {
         }
         let is_long = parts.len() > RUNNING_MAX;
         for (index, (key, command)) in parts.into_iter().enumerate() {
-            let retries = if is_long && !command.is_read() { PART_RETRIES_MAX } else { 0 };
+            let retries = (is_long && !command.is_read()).then_some(0);
             self.enqueue(key, command, ticket, Form::Part(index), arrival, retries);
         }
     }
@@ -176,7 +174,7 @@ impl Pipeline {
         ticket: ReplyNumber,
         form: Form,
         arrival: Instant,
-        retries: u8,
+        retries: Option<u8>,
     ) {
         let bytes = WORK_OVERHEAD_BYTES + key.as_bytes().len() + command.payload_bytes();
         self.command_bytes += bytes;
@@ -403,7 +401,7 @@ impl Pipeline {
         let protocol = self.session.protocol();
         let mut failed_read = None;
         for (index, origin) in origins.into_iter().enumerate() {
-            let Origin { ticket, is_write, returns_data, bytes, .. } = origin;
+            let Origin { ticket, is_write, returns_data, retries, bytes, .. } = origin;
             let is_part = matches!(origin.form, Form::Part(_));
             let mut result = match &mut replies {
                 Ok(replies) => replies.next().ok_or_else(unexpected_reply),
@@ -428,9 +426,10 @@ impl Pipeline {
             if returns_data && work::is_failed_read(&result) {
                 failed_read = Some(ticket);
             }
+            let has_succeeded = result.is_ok();
             origin.answer(&mut self.replies, result, protocol);
             if is_part && is_write {
-                self.prolong(ticket);
+                self.prolong(ticket, has_succeeded && retries.is_some());
             }
         }
         if let Some(ticket) = failed_read.filter(|_| self.session.is_linearizable()) {
@@ -442,26 +441,30 @@ impl Pipeline {
 
     /// A write with more keys than the window continues while it advances, however slowly, since it would
     /// otherwise end half done. Not if its client may have given up.
-    fn prolong(&mut self, ticket: ReplyNumber) {
-        if self.lanes.has_ready() && self.replies.is_advancing(ticket) && !self.session.ending.is_cancelled()
-        {
+    fn prolong(&mut self, ticket: ReplyNumber, is_success_of_long_write: bool) {
+        let mut is_advancing = self.replies.is_advancing(ticket);
+        // A long write also continues after the failure of another part.
+        if is_success_of_long_write && let Some(write) = self.replies.long_write(ticket) {
+            write.record_success();
+            is_advancing |= write.is_awaited(&self.session);
+        }
+        if self.lanes.has_ready() && is_advancing && !self.session.ending.is_cancelled() {
             self.session.waits.restart();
         }
     }
 
     /// The position from which the commands of a failed request run again: that of a part of a long write,
-    /// which would otherwise end half done. A temporary failure has had no effect.
+    /// which would otherwise end half done. The request has already paused.
     fn grant_retry(&mut self, origins: &mut [Origin], error: &StoreError) -> Option<usize> {
-        if !error.is_temporary() || self.is_halted || self.session.ending.is_cancelled() {
+        let part = self.long_part(origins)?;
+        if self.is_halted || !part.write.may_retry(&self.session, error, part.retries) {
             return None;
         }
-        let may_retry = |origin: &Origin| origin.retries > 0 && self.replies.is_advancing(origin.ticket);
-        let first = origins.iter().position(may_retry)?;
-        for origin in origins {
-            origin.retries = origin.retries.saturating_sub(1);
+        for retries in origins.iter_mut().filter_map(|origin| origin.retries.as_mut()) {
+            *retries = retries.saturating_add(1);
         }
         self.session.waits.restart();
-        Some(first)
+        Some(part.index)
     }
 
     fn make_room(&self, reply_bytes: usize) -> bool {

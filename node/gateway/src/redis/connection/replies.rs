@@ -3,11 +3,13 @@
 //! Invariant: replies leave in the order of their commands, each in the protocol version that was current
 //! when its command finished.
 
+use super::long_write::LongWrite;
 use crate::redis::outcome::{self, JointResult, REPLY_BYTES_MAX};
 use crate::store::StoreError;
 use anser_model::types::operation::Reply;
 use anser_resp::{Combine, Frame, Protocol};
 use std::collections::VecDeque;
+use std::rc::Rc;
 
 /// The number of replies for which an idle connection keeps memory allocated.
 const IDLE_SLOTS_MAX: usize = 64;
@@ -49,6 +51,7 @@ struct Gathering {
     replies: Vec<Reply>,
     missing: usize,
     parts: JointResult,
+    long_write: Option<Rc<LongWrite>>,
 }
 
 #[derive(Default)]
@@ -103,6 +106,7 @@ impl Replies {
             replies,
             missing: parts,
             parts: JointResult::default(),
+            long_write: None,
         })))
     }
 
@@ -169,6 +173,12 @@ impl Replies {
         gathering.parts.has_written() && !gathering.parts.has_failed()
     }
 
+    /// The progress of an unfinished command, which must be a long write.
+    pub(super) fn long_write(&mut self, ticket: ReplyNumber) -> Option<&Rc<LongWrite>> {
+        let State::Gathering(gathering) = &mut self.slot(ticket)?.state else { return None };
+        Some(gathering.long_write.get_or_insert_default())
+    }
+
     /// Records the result of one part. The last one completes the command.
     pub(super) fn fill_part(
         &mut self,
@@ -179,7 +189,7 @@ impl Replies {
         protocol: Protocol,
     ) {
         let Some(Slot { state: State::Gathering(gathering), bytes, .. }) = self.slot(ticket) else { return };
-        let Gathering { combine, replies, missing, parts } = &mut **gathering;
+        let Gathering { combine, replies, missing, parts, .. } = &mut **gathering;
         let before = *bytes;
         let added = result.as_ref().map_or(0, Reply::payload_bytes);
         if *bytes + added > REPLY_BYTES_MAX {

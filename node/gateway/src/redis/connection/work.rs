@@ -55,8 +55,8 @@ pub(super) struct Origin {
     pub is_alone: bool,
     /// Whether the command must not run, because an earlier read of its key has failed.
     pub is_withheld: bool,
-    /// How often the command may still run again after a temporary failure.
-    pub retries: u8,
+    /// Only for a part of a [long write](super::long_write): how often it has run again.
+    pub retries: Option<u8>,
     pub bytes: usize,
 }
 

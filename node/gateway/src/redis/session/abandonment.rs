@@ -4,9 +4,10 @@
 //! writes may need the same.
 
 use super::Session;
-use crate::store::{Abandonment, KeyClaim, StoreError, WriteKind, WriteSet, WriteTarget};
+use crate::store::{Abandonment, KeyClaim, Persistence, StoreError, WriteKind, WriteSet, WriteTarget};
 use anser_model::Key;
 use anser_model::ring::Permission;
+use anser_model::state::register::hands_over_data;
 use anser_model::types::operation::{Command, Reply};
 use anser_resp::{Action, Compound, KeyspaceAction, ScriptAction};
 use futures_util::FutureExt;
@@ -208,6 +209,25 @@ impl Session {
             start_by = Box::pin(self.outwait_abandoned_on(&key, kinds, start_by)).await?;
         }
         self.execute(key, commands, start_by).await
+    }
+
+    /// Like [`Session::execute_in_order`] for a write, whose outcome is asked for while `is_awaited` holds.
+    pub(crate) async fn execute_patiently(
+        &self,
+        key: Key,
+        commands: Vec<Command>,
+        mut start_by: Instant,
+        is_awaited: &dyn Fn() -> bool,
+    ) -> Result<Vec<Reply>, StoreError> {
+        // A kept reply is asked for without any limit.
+        if hands_over_data(&commands) {
+            return self.execute_in_order(key, commands, start_by).await;
+        }
+        if self.store().may_have_abandoned_writes() {
+            let kinds = commands.iter().filter(|command| !command.is_read()).map(WriteKind::of);
+            start_by = self.outwait_abandoned_on(&key, kinds, start_by).await?;
+        }
+        self.execute_persistently(key, commands, start_by, Persistence::patient(start_by, is_awaited)).await
     }
 
     /// The writes of a script to keys that the running barrier has neither declared nor claimed.

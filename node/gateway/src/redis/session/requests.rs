@@ -116,6 +116,20 @@ impl Session {
         self.record_result(&request, result, Instant::now())
     }
 
+    /// Like [`Session::resume`], but asks for the outcome of a write in doubt while `is_awaited` holds.
+    pub(crate) async fn resume_patiently(
+        &self,
+        SentRequest { request, first }: SentRequest,
+        failure: Attempt,
+        key: &Key,
+        commands: &[Command],
+        is_awaited: &dyn Fn() -> bool,
+    ) -> RequestResult {
+        let store = self.store();
+        let result = store.resume_patiently(request.of(key, commands), first, failure, is_awaited).await;
+        self.record_result(&request, result, Instant::now())
+    }
+
     fn allow(
         &self,
         key: &Key,

@@ -4,12 +4,15 @@
 //! it must wait to start, has rules of its own, or fails its first attempt.
 
 use super::{Finished, Pipeline};
+use crate::redis::connection::long_write::LongWrite;
 use crate::redis::connection::work::Origin;
-use crate::redis::session::SentRequest;
-use crate::store::{BatchTime, ReplyInbox};
+use crate::redis::session::{SentRequest, Session};
+use crate::store::{BatchTime, ReplyInbox, StoreError};
 use anser_model::Key;
-use anser_model::types::operation::Command;
+use anser_model::types::operation::{Command, Reply};
+use anser_proto::drivers::retry::Attempt;
 use slab::Slab;
+use std::rc::Rc;
 use std::task::Context;
 use tokio::time::Instant;
 
@@ -30,6 +33,30 @@ pub(super) struct SentRequests {
     inbox: ReplyInbox,
 }
 
+/// The first command of a request that is a part of a long write.
+pub(super) struct LongPart {
+    /// Its position in the request.
+    pub index: usize,
+    pub retries: u8,
+    pub write: Rc<LongWrite>,
+}
+
+impl LongPart {
+    /// A request that will run again keeps its place in the window during its pause, which bounds the rate of
+    /// attempts.
+    async fn finish(
+        &self,
+        session: &Session,
+        group: CommandGroup,
+        result: Result<Vec<Reply>, StoreError>,
+    ) -> Finished {
+        if let Err(error) = &result {
+            self.write.pause(session, error, self.retries).await;
+        }
+        Finished::Request { group, result }
+    }
+}
+
 impl Pipeline {
     /// Whether no request, script or barrier is running.
     pub(super) fn is_nothing_running(&self) -> bool {
@@ -41,6 +68,9 @@ impl Pipeline {
         if let Some(sent) = self.session.send_at_once(&group.key, &group.commands, start_by, time, slot) {
             self.sent.table.insert((sent, group));
             return;
+        }
+        if let Some(part) = self.long_part(&group.origins) {
+            return self.execute_long_part(part, group, start_by);
         }
         let session = self.session.clone();
         self.tasks.push(async move {
@@ -68,6 +98,10 @@ impl Pipeline {
                 Ok(result) => return Some(Finished::Request { group, result }),
                 Err(failure) => failure,
             };
+            if let Some(part) = self.long_part(&group.origins) {
+                self.resume_long_part(part, group, sent, *failure);
+                continue;
+            }
             let session = self.session.clone();
             self.tasks.push(async move {
                 let result = session.resume(sent, *failure, &group.key, &group.commands).await;
@@ -75,5 +109,34 @@ impl Pipeline {
             });
         }
         self.tasks.poll(cx)
+    }
+
+    pub(super) fn long_part(&mut self, origins: &[Origin]) -> Option<LongPart> {
+        origins.iter().enumerate().find_map(|(index, origin)| {
+            let retries = origin.retries?;
+            Some(LongPart { index, retries, write: Rc::clone(self.replies.long_write(origin.ticket)?) })
+        })
+    }
+
+    #[cold]
+    fn execute_long_part(&mut self, part: LongPart, group: CommandGroup, start_by: Instant) {
+        let session = self.session.clone();
+        self.tasks.push(async move {
+            let is_awaited = || part.write.is_awaited(&session);
+            let commands = group.commands.clone();
+            let result = session.execute_patiently(group.key.clone(), commands, start_by, &is_awaited).await;
+            part.finish(&session, group, result).await
+        });
+    }
+
+    #[cold]
+    fn resume_long_part(&mut self, part: LongPart, group: CommandGroup, sent: SentRequest, failure: Attempt) {
+        let session = self.session.clone();
+        self.tasks.push(async move {
+            let is_awaited = || part.write.is_awaited(&session);
+            let result =
+                session.resume_patiently(sent, failure, &group.key, &group.commands, &is_awaited).await;
+            part.finish(&session, group, result).await
+        });
     }
 }

@@ -419,19 +419,16 @@ fn only_a_long_delete_repeats_a_part_that_failed_without_effect() {
     static ATTEMPTS: AtomicUsize = AtomicUsize::new(0);
     let fault: Fault = |key, _| {
         let failure = match key {
-            b"flaky" | b"down" => Failure::Unavailable { needed: 2, alive: 1 },
+            b"flaky" => Failure::Unavailable { needed: 2, alive: 1 },
             b"lost" => Failure::Unknown { acked: 1, needed: 2 },
             _ => return None,
         };
         let earlier = ATTEMPTS.fetch_add(1, Relaxed);
-        (key != b"flaky" || earlier < 2).then_some(failure)
+        (key != b"flaky" || earlier < 5).then_some(failure)
     };
-    for (count, last, expected, attempts) in [
-        (1500, "flaky", ":0", 3),
-        (1500, "down", "-UNKNOWN", 5),
-        (1500, "lost", "-UNKNOWN", 1),
-        (100, "flaky", "-UNKNOWN", 1),
-    ] {
+    for (count, last, expected, attempts) in
+        [(1500, "flaky", ":0", 6), (1500, "lost", "-UNKNOWN", 1), (100, "flaky", "-UNKNOWN", 1)]
+    {
         start_with(Config::default(), fault, async |connect, fake| {
             fake.join(fake::record());
             let keys: String = (0..count).map(|key| format!(" {key}")).collect();

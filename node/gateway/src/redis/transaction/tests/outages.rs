@@ -1,6 +1,7 @@
 //! Tests of pops, moves and blocks while the replicas fail. Time is virtual.
 
 mod in_doubt;
+mod long_writes;
 mod pipelines;
 
 use super::replicas::Replicas;
