@@ -153,7 +153,7 @@ pub(crate) fn credit(lua: &Lua, work: CommandWork) {
     }
 }
 
-/// Commands earn nothing by their number, so that an endless loop of them ends as early as any other.
+/// Commands earn nothing by their number, so an endless loop of them lasts longer only if it moves much data.
 fn allowances(work: CommandWork) -> u32 {
     let earned = work.keys / KEYS_PER_ALLOWANCE + work.moved_bytes / MOVED_BYTES_PER_ALLOWANCE;
     u32::try_from(1 + earned).unwrap_or(u32::MAX).min(ALLOWANCES_MAX)

@@ -97,7 +97,9 @@ impl Store {
                     let is_awaited = delivery.is_awaited(driver) && !self.is_removed();
                     // It may wait for days, while the requests for healthy keys need the admission.
                     admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
-                    asking_time = if has_timed_out { slow_reply_time(asking_time, timeout) } else { timeout };
+                    // A patient write gets no longer attempts, which could outlast its client by as much.
+                    let is_slow_reply = has_timed_out && driver.awaits_kept_reply();
+                    asking_time = if is_slow_reply { slow_reply_time(asking_time, timeout) } else { timeout };
                     let usual_time = persistence_time.saturating_sub(elapsed).min(timeout);
                     let time = if is_awaited { asking_time } else { usual_time };
                     if !driver.prolong(time, elapsed) {

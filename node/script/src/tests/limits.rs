@@ -214,8 +214,9 @@ fn interrupted_runs_start_again_and_write_once() {
 
 #[test]
 fn lent_run_reports_its_interruption_instead_of_starting_again() {
-    let limits = ScriptLimits { instructions_max: u64::MAX, short_time_max: Duration::ZERO, ..patient() };
-    let client = Client::new(limits);
+    // A run that is interrupted during its compilation would start again.
+    let short_time_max = Duration::from_millis(50);
+    let client = Client::new(ScriptLimits { instructions_max: u64::MAX, short_time_max, ..patient() });
     let endless = client.invocation("while true do end", &[]).unwrap();
     // One more than the places for long runs.
     let mut runs: Vec<_> = (0..3).map(|_| Box::pin(client.scripts.run_once(endless.clone()))).collect();

@@ -23,11 +23,20 @@ const PAUSE_MS_MAX: u64 = 1000;
 #[derive(Default)]
 pub(super) struct LongWrite {
     last_success: Cell<Option<Instant>>,
+    /// Whether a part has failed for good.
+    has_failed: Cell<bool>,
 }
 
 impl LongWrite {
-    pub(super) fn record_success(&self) {
-        self.last_success.set(Some(Instant::now()));
+    /// Records the final result of a part.
+    pub(super) fn record(&self, has_succeeded: bool) {
+        if !has_succeeded {
+            self.has_failed.set(true);
+        } else if self.last_success.get().is_none() || self.is_under_way() {
+            // Not after the wait has ended. If only some keys are unavailable, each success would start
+            // another wait for them.
+            self.last_success.set(Some(Instant::now()));
+        }
     }
 
     /// Whether the write has begun, and its client certainly waits for the rest.
@@ -38,7 +47,9 @@ impl LongWrite {
     /// Whether a part runs again after `error`, if it has had this many `retries`.
     pub(super) fn may_retry(&self, session: &Session, error: &StoreError, retries: u8) -> bool {
         let has_left = session.parted.is_cancelled() || session.ending.is_cancelled();
-        let has_client = session.is_known_connected() || (!has_left && retries < UNWATCHED_RETRIES_MAX);
+        // Retries for one key after another would outlast a client that has left unnoticed.
+        let may_retry_unwatched = !has_left && !self.has_failed.get() && retries < UNWATCHED_RETRIES_MAX;
+        let has_client = session.is_known_connected() || may_retry_unwatched;
         error.is_temporary() && self.is_under_way() && has_client
     }
 

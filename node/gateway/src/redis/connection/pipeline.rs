@@ -429,7 +429,7 @@ impl Pipeline {
             let has_succeeded = result.is_ok();
             origin.answer(&mut self.replies, result, protocol);
             if is_part && is_write {
-                self.prolong(ticket, has_succeeded && retries.is_some());
+                self.prolong(ticket, retries.map(|_| has_succeeded));
             }
         }
         if let Some(ticket) = failed_read.filter(|_| self.session.is_linearizable()) {
@@ -440,13 +440,16 @@ impl Pipeline {
     }
 
     /// A write with more keys than the window continues while it advances, however slowly, since it would
-    /// otherwise end half done. Not if its client may have given up.
-    fn prolong(&mut self, ticket: ReplyNumber, is_success_of_long_write: bool) {
+    /// otherwise end half done. Not if its client may have given up. `long_success` is the result of a part of
+    /// a long write.
+    fn prolong(&mut self, ticket: ReplyNumber, long_success: Option<bool>) {
         let mut is_advancing = self.replies.is_advancing(ticket);
         // A long write also continues after the failure of another part.
-        if is_success_of_long_write && let Some(write) = self.replies.long_write(ticket) {
-            write.record_success();
-            is_advancing |= write.is_awaited(&self.session);
+        if let Some(has_succeeded) = long_success
+            && let Some(write) = self.replies.long_write(ticket)
+        {
+            write.record(has_succeeded);
+            is_advancing |= has_succeeded && write.is_awaited(&self.session);
         }
         if self.lanes.has_ready() && is_advancing && !self.session.ending.is_cancelled() {
             self.session.waits.restart();
