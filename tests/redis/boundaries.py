@@ -90,7 +90,6 @@ def command_cases(is_linearizable: bool) -> Iterator[Case]:
 
 
 def script_cases(is_linearizable: bool) -> Iterator[Case]:
-    many_keys = "for i = 2, {} do redis.call('EXISTS', KEYS[i]) end"
     for name, rest, is_refused in [
         ("an error", "error('late')", False),
         ("an unknown command", "redis.call('NOSUCH')", False),
@@ -113,10 +112,12 @@ def script_cases(is_linearizable: bool) -> Iterator[Case]:
         yield Case(f"a script with {name}", [call], is_refused)
         yield Case(f"a script with {name}, in a block", in_block(call), is_refused)
     yield Case("an unused empty key", [script("return redis.call('INCR', KEYS[2])", "", KEY)], False)
-    for count, is_refused in ((4096, not is_linearizable), (4097, True)):
-        keys = [KEY, *[f"limit:{number}" for number in range(1, count)]]
-        call = script(f"redis.call('INCR', KEYS[1]) {many_keys.format(count)}", *keys)
-        yield Case(f"a script on {count} keys", [call], is_refused)
+    for name, command, count, is_refused in (
+        ("reads", "'EXISTS', 'limit:' .. i", 4097, not is_linearizable),
+        ("writes", "'SET', 'limit:' .. i, 1", 32769, True),
+    ):
+        call = script(f"redis.call('INCR', KEYS[1]) for i = 2, {count} do redis.call({command}) end", KEY)
+        yield Case(f"a script that {name} {count} keys", [call], is_refused)
 
 
 def block_cases(is_linearizable: bool) -> Iterator[Case]:

@@ -159,7 +159,8 @@ impl RegisterStep<'_> {
     fn proposer(&self, now: Now, register: &Register, lacks_room: bool) -> ProposingReplica {
         let shard = &*self.shard;
         let tree = self.operation.tree();
-        let floor = shard.status.fence().unwrap_or_default().floor;
+        let fence = shard.status.fence().unwrap_or_default();
+        let floor = fence.floor;
         let clock = Hlc::from_ms(now.wall_ms);
         // A key that was written while a clock ran ahead must remain writable, with a later timestamp.
         let latest = clock.max(register.latest_clock()).max(floor);
@@ -167,6 +168,7 @@ impl RegisterStep<'_> {
             owner: shard.owner(tree),
             clock,
             floor,
+            gc_generation: fence.gc_generation,
             issued_max: Hlc(latest.0.saturating_add(Hlc::from_ms(shard.config.limits.max_drift_ms).0)),
             default_ttl_ms: shard.assignment.as_ref().and_then(|ring| ring.ttl_ms(tree.keyspace)),
             value_bytes_max: shard.config.limits.value_bytes_max,

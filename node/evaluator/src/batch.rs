@@ -7,13 +7,15 @@
 //! |---|---|---|
 //! | uses no key | nothing | 0 |
 //! | only reads one key | a quorum read | 0 |
+//! | only reads several keys | two passes of quorum reads | 0 |
 //! | changes one key that nobody else wants | `Apply` | 1 |
 //! | any other | a transaction: lock the primary, `Replace` the secondaries' drafts, `Commit` | 2 or 3 |
 //!
 //! Invariants:
 //!
-//! - I-65: no reply, error or message of a call leaves an unconfirmed guess. At the commit, every used key is
-//!   locked, and every draft comes from the last evaluation. A listing of keys is not confirmed.
+//! - I-65: no reply, error or message of a call leaves an unconfirmed guess. At the commit, every written key
+//!   is locked, and every draft comes from the last evaluation. Every other used key is locked too, or has
+//!   passed its inspections. A listing of keys is not confirmed.
 //! - I-66: every call joins its batch before the confirming request begins, and is answered after it. The
 //!   order within a batch therefore agrees with real time. An unknown commit is unknown for all its calls,
 //!   and none of them runs again.
@@ -27,7 +29,9 @@ mod evaluation;
 mod guesses;
 mod homes;
 mod host;
+mod inspections;
 mod interruption;
+mod lease;
 mod queues;
 #[cfg(test)]
 mod tests;

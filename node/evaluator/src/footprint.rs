@@ -6,7 +6,7 @@
 use crate::halt::{Halt, Refusal};
 use anser_model::Key;
 use anser_model::types::pages::PageRef;
-use anser_proto::consensus::limits::check_keys;
+use anser_proto::consensus::limits::KeyLimits;
 use anser_resp::Pattern;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -36,12 +36,12 @@ pub(crate) struct CallUsage {
 }
 
 impl CallFootprint {
-    /// Adds a key, unless a transaction could not lock it too.
+    /// Adds a key, unless a transaction could not use it too.
     pub(crate) fn add_key(&self, key: &Key) -> Result<(), Refusal> {
         let mut usage = self.usage();
         if !usage.keys.contains(key) {
             let key_bytes = usage.key_bytes + key.as_bytes().len();
-            check_keys(usage.keys.len() + 1, key_bytes).map_err(Refusal::Keys)?;
+            KeyLimits::USED.check(usage.keys.len() + 1, key_bytes).map_err(Refusal::Keys)?;
             usage.key_bytes = key_bytes;
             usage.keys.insert(key.clone());
         }

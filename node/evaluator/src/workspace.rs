@@ -142,7 +142,9 @@ impl Workspace {
             // Only a write needs its own copy of the value.
             let source = self.state.sources.get_mut(key).ok_or(Halt::Missing)?;
             let content = Arc::make_mut(&mut source.copy);
-            let needs_tombstone = is_absent_delete(&command, content.entry.as_ref(), &self.environment);
+            // A batch confirms that the key is absent, so it has nothing to write.
+            let needs_tombstone =
+                !self.state.is_open && is_absent_delete(&command, content.entry.as_ref(), &self.environment);
             let old_expiry_ms = content.entry.as_ref().and_then(|entry| entry.expires_at_ms);
             let (reply, faults, has_changed) = content.execute(&command, &source.pages, &self.environment);
             self.footprint.add_faults(key, faults);

@@ -67,6 +67,7 @@ fn propose(register: &mut Register, commands: Vec<Command>, pages: &Pages) {
         owner: ballot.owner,
         clock: Hlc(1),
         floor: Hlc(0),
+gc_generation: anser_model::GcGeneration(0),
         issued_max: issued,
         default_ttl_ms: None,
         value_bytes_max: 0, reply_silence_ms: 300_000, room: Room::Enough };

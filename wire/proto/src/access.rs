@@ -93,9 +93,9 @@ impl Denial {
 
 /// Decides whether a message may reach its actor, given the receiver's newest ring record.
 pub fn authorize(sender: Sender<'_>, envelope: &Envelope, record: Option<&Record>) -> Result<(), Denial> {
-    // The reply to a peek may be a value that is never committed. A move may use the disks' reserve.
+    // A move may use the disks' reserve.
     if let Body::Client(ClientRequest::Execute(execute)) = &envelope.body
-        && (execute.request.commands.iter().any(Command::is_peek) || execute.request.is_move())
+        && (execute.request.commands.iter().any(Command::is_internal) || execute.request.is_move())
     {
         return Err(Denial::WrongKind);
     }

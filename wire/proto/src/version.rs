@@ -77,6 +77,11 @@ pub enum Capability {
     MessageRuns,
     /// [`ReplicaReply::Hidden`](crate::replicate::ReplicaReply::Hidden).
     HiddenWrites,
+    /// [`PieceCommand::Inspect`](anser_model::types::operation::PieceCommand::Inspect).
+    UnlockedReads,
+    /// The [renewal](anser_model::types::operation::TransactionCommand::Renew) of leases, and commits with
+    /// the [keys of a script](crate::consensus::limits::KeyLimits::SCRIPT).
+    LargeTransactions,
 }
 
 impl Capability {
@@ -95,7 +100,9 @@ impl Capability {
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
             | Capability::MessageRuns
-            | Capability::HiddenWrites => Version::SEVEN,
+            | Capability::HiddenWrites
+            | Capability::UnlockedReads
+            | Capability::LargeTransactions => Version::SEVEN,
         }
     }
 }

@@ -171,6 +171,7 @@ pub(crate) fn plain(reply: Reply) -> Frame {
         | Reply::Number { .. }
         | Reply::Skipped
         | Reply::Observed(_)
+        | Reply::Inspected(_)
         | Reply::Committed
         | Reply::Aborted => unexpected(),
     }

@@ -271,7 +271,9 @@ impl RegisterCall {
     fn after_read(&mut self, step: ReadStep, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         match step {
             ReadStep::Wait => Next::Wait,
-            ReadStep::Decided(register) => self.evaluate(ReadEvaluation::new(register, cx), preference, cx),
+            ReadStep::Decided(register, gc_generation) => {
+                self.evaluate(ReadEvaluation::new(register, gc_generation, cx), preference, cx)
+            }
             ReadStep::Restart => self.read(preference, cx),
             ReadStep::Slow => self.route(preference, cx),
             ReadStep::Overloaded => self.fail(Failure::Overloaded),

@@ -25,8 +25,8 @@ use bytes::Bytes;
 #[derive(Debug)]
 pub(super) enum ReadStep {
     Wait,
-    /// The key's decided state.
-    Decided(Box<Register>),
+    /// The key's decided state, and the generation in which a quorum has reported it.
+    Decided(Box<Register>, GcGeneration),
     /// The GC generation or the local replica has changed, so the read must start again.
     Restart,
     /// The read needs a proposal.
@@ -116,9 +116,10 @@ impl FastRead {
                 self.hedge_at = self.hedge_at.min(cx.now.tick.plus_us(patience_us));
                 step
             }
-            Answer::Register(RegisterReply::Confirmed) if is_local && self.is_confirming => {
-                self.local.take().map_or(ReadStep::Wait, |local| ReadStep::Decided(local.register))
-            }
+            Answer::Register(RegisterReply::Confirmed) if is_local && self.is_confirming => self
+                .local
+                .take()
+                .map_or(ReadStep::Wait, |local| ReadStep::Decided(local.register, local.gc_generation)),
             Answer::Refused(Refusal::StaleGcGeneration(_))
             | Answer::Register(RegisterReply::OwnerChanged) => ReadStep::Restart,
             Answer::Refused(Refusal::StaleStep(_)) => ReadStep::Slow,

@@ -14,7 +14,7 @@ use anser_model::token::{BadToken, RevisionToken};
 use anser_model::types::operation::{Command, Condition, Expiry, TransactionCommand, Value};
 use anser_model::{Hlc, Key, KeyspaceId, RequestId, VersionBody};
 use anser_proto::client::{ContextArg, Failure, PutRequest};
-use anser_proto::consensus::limits::check_keys;
+use anser_proto::consensus::limits::KeyLimits;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
 use anser_proto::replace::{self, EXPIRES_NEVER};
@@ -109,9 +109,9 @@ impl Validated {
 fn check_transaction(request: &Request) -> Result<(), Failure> {
     let rest = request.commands.get(1..).unwrap_or_default();
     let is_valid_step = match request.transaction() {
-        Some(TransactionCommand::Release { .. } | TransactionCommand::Forget { .. }) => rest.is_empty(),
+        Some(step) if step.is_repeatable() => rest.is_empty(),
         Some(step @ TransactionCommand::Commit { secondaries, .. }) => {
-            check_keys(secondaries.len() + 1, step.payload_bytes()).is_ok()
+            KeyLimits::SCRIPT.check(secondaries.len() + 1, step.payload_bytes()).is_ok()
         }
         _ => true,
     };

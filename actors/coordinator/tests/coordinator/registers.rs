@@ -253,6 +253,7 @@ impl Bank {
             owner,
             clock,
             floor: self.floor,
+            gc_generation: anser_model::GcGeneration(0),
             issued_max,
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,

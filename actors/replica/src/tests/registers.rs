@@ -81,6 +81,7 @@ fn successor(mut register: Register, ballot: Ballot, request: Request) -> Regist
         owner,
         clock,
         floor: Hlc(0),
+        gc_generation: anser_model::GcGeneration(0),
         issued_max: Hlc(u64::MAX),
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,

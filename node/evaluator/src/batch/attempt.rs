@@ -1,7 +1,7 @@
 //! One batch, from its first evaluation to its confirmation.
 //!
-//! A batch is first *rehearsed*: it is evaluated on guesses, without a lock. The rehearsal shows whether one
-//! read or one write can confirm it. Otherwise the batch becomes a [`transaction`], and each conflict starts
+//! A batch is first *rehearsed*: it is evaluated on guesses, without a lock. The rehearsal shows whether
+//! reads or one write can confirm it. Otherwise the batch becomes a [`transaction`], and each conflict starts
 //! another *run* of that. A batch that expects to need locks skips the rehearsal.
 //!
 //! Invariant (I-66): calls join only before a confirming request is sent. A batch continues after such a
@@ -11,17 +11,20 @@
 //! unless a request has also failed the previous batch of its queue.
 
 mod transaction;
+mod unlocked;
 
 use super::evaluation::{BatchEvaluation, BatchMember, Evaluator};
-use super::guesses::{Guesses, LoadError, part};
+use super::guesses::{Guesses, LARGE_BYTES, LoadError, part};
 use super::host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope};
 use super::interruption::Interruption;
 use anser_model::Key;
 use anser_model::types::operation::{Environment, Image, PieceCommand, Reply, TransactionCommand};
-use anser_proto::Tick;
+use anser_proto::consensus::limits::KeyLimits;
 use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::{Capability, Tick, Version};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use unlocked::ReadEnding;
 
 /// Most calls of a batch.
 const CALLS_MAX: usize = 64;
@@ -38,6 +41,9 @@ const CONFIRMATION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const CONCLUSIVE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A batch that has lacked memory waits for this multiple of its copies, since it may have further keys.
 const RESERVATION_GROWTH: usize = 2;
+/// After each step of a large batch, its calls have this much time left. That ends this long after its start.
+const PROLONGATION_MS: u64 = 4000;
+const PROLONGED_MS_MAX: u64 = 120_000;
 
 /// The last evaluation in a queue, which predicts the next one.
 #[derive(Default)]
@@ -82,6 +88,12 @@ pub(super) struct BatchAttempt<'a, H: BatchHost, W> {
     next_primary: Option<Key>,
     /// Whether a run has lost a key to another transaction.
     has_conflict: bool,
+    /// The number of second passes that have failed.
+    conflicts: u32,
+    /// Whether the last evaluation had many keys or much data.
+    is_large: bool,
+    started: Tick,
+    protocol: Version,
     /// The longest timeout with which a request of a run has failed.
     failed_timeout_max: Option<Duration>,
 }
@@ -104,12 +116,17 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             environment: host.environment(),
             next_primary: None,
             has_conflict: false,
+            conflicts: 0,
+            is_large: false,
+            started: host.now(),
+            protocol: host.protocol(),
             failed_timeout_max: None,
         }
     }
 
     pub async fn run(mut self) -> BatchEnd<H> {
         self.forget_wide_precedent();
+        self.driver.set_key_limits(self.lock_limits());
         let mut outcome = self.run_with_restarts().await;
         // A batch never waits for memory within a run. The run fails, and the batch starts again.
         while matches!(outcome, CallOutcome::Failed(CallFailure::NoMemory)) && self.await_memory().await {
@@ -208,6 +225,12 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
                 return Ok(());
             }
         }
+        if self.protocol.supports(Capability::UnlockedReads) {
+            evaluation = match self.confirm_reads(evaluation).await? {
+                ReadEnding::Confirmed => return Ok(()),
+                ReadEnding::Unconfirmed(evaluation) => evaluation,
+            };
+        }
         // The next request may write. The evaluation still has the writes of a dropped call, and later calls
         // have read them, so it must be repeated.
         while self.drop_abandoned_calls() {
@@ -227,16 +250,20 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     /// The primary of a queue's batch that is certain to be a transaction. A rehearsal would only add peeks.
     fn certain_primary(&self) -> Option<&Key> {
         let queued = self.waiting.key()?;
-        let BatchMember { call, .. } = self.members.iter().find(|member| member.call.needs_locks)?;
+        let BatchMember { call, .. } = self.members.iter().find(|member| member.call.needs_locks())?;
         // A single call does not lock the key of its queue for nothing. It does after a wait in that queue,
         // since its age would let it wound the batch of another gateway.
         let has_waited = !self.precedent.keys.is_empty();
-        let is_worthwhile = has_waited || self.members.len() > 1 || call.keys.contains(queued);
-        if is_worthwhile { Some(queued) } else { call.keys.first() }
+        let is_worthwhile = has_waited || self.members.len() > 1 || call.written_keys.contains(queued);
+        if is_worthwhile { Some(queued) } else { call.written_keys.first() }
     }
 
     /// Whether the batch will need locks like the previous one, so that evaluating it first would be in vain.
     async fn expects_locks(&mut self, key: &Key) -> Result<bool, CallFailure<H::Error>> {
+        // A read must not fail with the writes before it, as on a full disk.
+        if self.precedent.has_failed || self.members.iter().all(|member| member.call.only_reads) {
+            return Ok(false);
+        }
         // After writes to several keys, the answer is yes. After reads, or in a new queue, it is no.
         if !self.precedent.has_written || self.precedent.keys.len() > 1 {
             return Ok(self.precedent.has_written);
@@ -291,12 +318,38 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         self.members.len() < count
     }
 
-    /// The key of the queue, unless a rehearsal has not used it. Under contention even an unused one, so that
-    /// all gateways wait for the same key instead of wounding each other.
+    /// The key of the queue, if the rehearsal has written it. Under contention even an unused one, so that all
+    /// gateways wait for the same key instead of wounding each other. For the same reason a declared key comes
+    /// next, since the undeclared ones, such as that of a new job, differ between equal calls.
     fn primary<'key>(&'key self, rehearsal: &'key BatchEvaluation) -> Option<&'key Key> {
-        let is_contended = self.members.len() > 1 || self.has_conflict;
-        let queued = self.waiting.key().filter(|key| is_contended || rehearsal.keys.contains(*key));
-        queued.or(rehearsal.keys.first())
+        let is_written = |key: &&Key| rehearsal.writes.contains_key(*key);
+        let is_contended = self.members.len() > 1 || self.has_conflict || self.conflicts > 0;
+        let queued =
+            self.waiting.key().filter(|key| is_contended || is_written(key) || self.guesses.is_busy(key));
+        let declared = || self.members.iter().flat_map(|member| &member.call.keys).filter(is_written).min();
+        queued.or_else(declared).or(rehearsal.writes.keys().next()).or(rehearsal.keys.first())
+    }
+
+    /// The limits on the locked keys. The host has refused the calls without scripts that exceed the plain ones.
+    fn lock_limits(&self) -> KeyLimits {
+        if self.protocol.supports(Capability::LargeTransactions) {
+            KeyLimits::SCRIPT
+        } else {
+            KeyLimits::PLAIN
+        }
+    }
+
+    /// Gives the calls of a large batch further time, after one of its steps has succeeded. No fixed deadline
+    /// fits all sizes, and a call that always misses it would stop its application for good.
+    fn prolong(&mut self) {
+        if !self.is_large {
+            return;
+        }
+        let until = self.host.now().plus_ms(PROLONGATION_MS).min(self.started.plus_ms(PROLONGED_MS_MAX));
+        for BatchMember { call, .. } in self.members.iter_mut().filter(|it| !self.host.is_abandoned(&it.call))
+        {
+            call.deadline = call.deadline.max(until);
+        }
     }
 
     /// Adds waiting calls, and fails those whose time has ended. Returns whether the calls have changed.
@@ -326,7 +379,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         if self.precedent.has_undeclared {
             keys.extend(&self.precedent.keys);
         }
-        self.guesses.peek(self.host, keys.into_iter().take(PREFETCHED_MAX)).await
+        self.guesses.peek(self.host, keys.into_iter().take(PREFETCHED_MAX)).await.map(drop)
     }
 
     async fn evaluate(&mut self) -> Result<BatchEvaluation, LoadError<H::Error>> {
@@ -347,6 +400,8 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             image_bytes: self.guesses.image_bytes(),
             has_failed: self.precedent.has_failed,
         };
+        self.is_large = self.guesses.is_large() || evaluation.written_bytes() > LARGE_BYTES;
+        self.prolong();
         Ok(evaluation)
     }
 
@@ -379,7 +434,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         if !self.is_timeout(failure) || self.has_met_lock() {
             return;
         }
-        let Some(member) = self.members.iter().find(|member| member.call.needs_locks) else { return };
+        let Some(member) = self.members.iter().find(|member| member.call.needs_locks()) else { return };
         let keys = self.waiting.key().into_iter().chain(&member.call.keys).take(SUSPECTS_MAX);
         // Only keys without a copy are peeked at. The peeks record the locks that they see.
         self.guesses.forget();

@@ -1,7 +1,7 @@
 //! The drafts of a run's secondaries, and the requests that bring them in line with an evaluation.
 //!
-//! Invariant (I-65): once no replacement is due, every used key is locked, and every draft has exactly the
-//! leading writes of that evaluation. A key that it no longer writes has no draft.
+//! Invariant (I-65): once no replacement is due, every used key that is not inspected is locked, and every
+//! draft has exactly the leading writes of that evaluation. A key that it no longer writes has no draft.
 
 use super::evaluation::BatchEvaluation;
 use super::guesses::Guesses;
@@ -21,14 +21,20 @@ impl Drafts {
         Drafts { primary, staged: BTreeMap::new() }
     }
 
-    /// The secondaries that are not locked yet, or have another draft.
+    /// Whether the run has locked a key.
+    pub fn holds(&self, key: &Key) -> bool {
+        *key == self.primary || self.staged.contains_key(key)
+    }
+
+    /// The secondaries that are not locked yet, or have another draft. The `unlocked` keys are none.
     pub fn due<E: Clone>(
         &self,
         evaluation: &BatchEvaluation,
+        unlocked: &BTreeSet<Key>,
         guesses: &Guesses,
         driver: &TransactionDriver<E>,
     ) -> Vec<DraftReplacement> {
-        let keys: BTreeSet<&Key> = evaluation.keys.iter().chain(self.staged.keys()).collect();
+        let keys: BTreeSet<&Key> = evaluation.keys.difference(unlocked).chain(self.staged.keys()).collect();
         let replacement = |key: &Key| {
             let writes = evaluation.writes_of(key);
             let leading = writes.get(..driver.fitting(writes))?;

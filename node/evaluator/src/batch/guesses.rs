@@ -4,14 +4,16 @@
 //! to be absent, so a peek that fails only costs time.
 
 use super::host::{BatchHost, CallFailure};
+use super::lease::Lease;
 use crate::footprint::PageFaults;
 use crate::snapshot::LoadedKeys;
 use anser_model::Key;
-use anser_model::types::operation::{Command, Image, ImageDigest, PieceCommand, Reply};
+use anser_model::types::operation::{Command, Image, ImageDigest, Inspection, PieceCommand, Reply};
 use anser_model::types::pages::{PageRef, Pages, one_step};
 use anser_proto::consensus::limits::{REPLY_BYTES_MAX, TransactionLimit};
-use anser_proto::drivers::transaction::Part;
+use anser_proto::drivers::transaction::{Part, first_lease_ms};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +28,11 @@ const PAGE_BYTES_MAX: usize = 256 << 20;
 /// through it would otherwise be repeated for each page.
 const LOADS_BEFORE_WHOLE: usize = 8;
 const WHOLE_BYTES_MAX: usize = 16 << 20;
+/// The memory of a copy besides its key and its image.
+const COPY_OVERHEAD_BYTES: usize = 256;
+/// A batch is *large* beyond this number of keys, or this size. It then gets time for as long as it advances.
+pub(super) const LARGE_KEYS: usize = 1024;
+pub(super) const LARGE_BYTES: usize = 4 << 20;
 
 /// Why pages could not be loaded.
 pub(super) enum LoadError<E> {
@@ -34,9 +41,21 @@ pub(super) enum LoadError<E> {
     Failed(CallFailure<E>),
 }
 
+/// What is known about the copy of a key.
+struct Guess {
+    digest: ImageDigest,
+    image_bytes: usize,
+    /// The state in which a quorum read has found this content.
+    inspection: Option<Inspection>,
+}
+
 pub(super) struct Guesses {
     pub snapshot: LoadedKeys,
-    digests: BTreeMap<Key, ImageDigest>,
+    /// Peeks and loads renew it too, since they can take most of a large run's time.
+    pub lease: Rc<Lease>,
+    guesses: BTreeMap<Key, Guess>,
+    /// The keys that must be locked even if they are only read.
+    contested: BTreeSet<Key>,
     /// The keys whose copies were read under the locks of the current run.
     held: BTreeSet<Key>,
     /// The keys that were seen with an intent.
@@ -44,6 +63,7 @@ pub(super) struct Guesses {
     /// The locked contents that have lacked a page.
     incomplete: Vec<ImageDigest>,
     image_bytes: usize,
+    overhead_bytes: usize,
     page_bytes: usize,
     loads: usize,
 }
@@ -52,23 +72,60 @@ impl Guesses {
     pub fn new() -> Guesses {
         Guesses {
             snapshot: LoadedKeys { is_open: true, ..LoadedKeys::default() },
-            digests: BTreeMap::new(),
+            lease: Rc::default(),
+            guesses: BTreeMap::new(),
+            contested: BTreeSet::new(),
             held: BTreeSet::new(),
             busy: BTreeSet::new(),
             incomplete: Vec::new(),
             image_bytes: 0,
+            overhead_bytes: 0,
             page_bytes: 0,
             loads: 0,
         }
     }
 
     pub fn has(&self, key: &Key) -> bool {
-        self.digests.contains_key(key)
+        self.guesses.contains_key(key)
     }
 
     /// The digest of the content that evaluations see.
     pub fn digest(&self, key: &Key) -> ImageDigest {
-        self.digests.get(key).copied().unwrap_or_else(|| Image::default().digest())
+        self.guesses.get(key).map_or_else(|| Image::default().digest(), |guess| guess.digest)
+    }
+
+    /// The result of the key's first pass, if that has seen its current copy.
+    pub fn inspection(&self, key: &Key) -> Option<Inspection> {
+        self.guesses.get(key)?.inspection
+    }
+
+    /// Records the result of a key's first pass, or that it needs another.
+    pub fn record_inspection(&mut self, key: &Key, inspection: Option<Inspection>) {
+        if let Some(guess) = self.guesses.get_mut(key) {
+            guess.inspection = inspection;
+        }
+    }
+
+    /// Records that a key must be locked even if it is only read.
+    pub fn contest(&mut self, key: Key) {
+        self.contested.insert(key);
+    }
+
+    /// Contests the keys on which a peek has found an intent.
+    pub fn contest_busy_keys(&mut self) {
+        self.contested.extend(self.busy.iter().cloned());
+    }
+
+    pub fn is_contested(&self, key: &Key) -> bool {
+        self.contested.contains(key)
+    }
+
+    pub fn has_contested(&self) -> bool {
+        !self.contested.is_empty()
+    }
+
+    pub fn is_large(&self) -> bool {
+        self.guesses.len() > LARGE_KEYS || self.bytes() > LARGE_BYTES
     }
 
     /// Whether a peek has found an intent on this key.
@@ -81,9 +138,9 @@ impl Guesses {
         !self.busy.is_empty()
     }
 
-    /// The size of the copies and their pages.
+    /// The memory of the copies and their pages.
     pub fn bytes(&self) -> usize {
-        self.image_bytes + self.page_bytes
+        self.image_bytes + self.overhead_bytes + self.page_bytes
     }
 
     /// The size of the copies alone.
@@ -99,9 +156,10 @@ impl Guesses {
     /// Forgets all copies and locks, so that the keys are peeked at again.
     pub fn forget(&mut self) {
         self.snapshot.sources.clear();
-        self.digests.clear();
+        self.guesses.clear();
         self.held.clear();
         self.image_bytes = 0;
+        self.overhead_bytes = 0;
         self.page_bytes = 0;
     }
 
@@ -116,25 +174,38 @@ impl Guesses {
         let source = self.snapshot.sources.get_or_insert_default(key.clone());
         source.copy = Arc::new(content);
         source.pages.cached = image.pages.clone();
-        self.digests.insert(key.clone(), image.digest());
-        self.image_bytes += image.bytes();
+        let guess = Guess { digest: image.digest(), image_bytes: image.bytes(), inspection: None };
+        self.image_bytes += guess.image_bytes;
+        match self.guesses.insert(key.clone(), guess) {
+            Some(replaced) => self.image_bytes -= replaced.image_bytes,
+            None => self.overhead_bytes += COPY_OVERHEAD_BYTES + key.as_bytes().len(),
+        }
         if image.is_locked {
             self.busy.insert(key.clone());
         }
         true
     }
 
-    /// Peeks at those of the keys that have no copy.
+    /// Peeks at those of the keys that have no copy. Returns whether one of them seems to exist.
     pub async fn peek<H: BatchHost>(
         &mut self,
         host: &H,
         keys: impl IntoIterator<Item = &Key>,
-    ) -> Result<(), CallFailure<H::Error>> {
+    ) -> Result<bool, CallFailure<H::Error>> {
         let unknown: BTreeSet<&Key> = keys.into_iter().filter(|key| !self.has(key)).collect();
+        self.lease.lengthen(first_lease_ms(self.guesses.len() + unknown.len()));
+        let known_bytes = self.image_bytes;
+        // In an outage, each further wave would take another timeout.
+        let mut is_answered = true;
         for wave in Vec::from_iter(unknown).chunks(WAVE_MAX) {
             let parts = wave.iter().map(|key| part(key, PieceCommand::Peek)).collect();
-            for (key, result) in wave.iter().zip(host.send(parts, PEEK_TIMEOUT).await) {
-                if !matches!(result.as_deref(), Ok([Reply::Image(image)]) if self.adopt(key, image)) {
+            let results =
+                if is_answered { self.lease.send(host, parts, PEEK_TIMEOUT).await } else { Vec::new() };
+            is_answered = results.iter().any(Result::is_ok);
+            let mut results = results.into_iter();
+            for key in wave {
+                let replies = results.next().and_then(Result::ok);
+                if !matches!(replies.as_deref(), Some([Reply::Image(image)]) if self.adopt(key, image)) {
                     self.adopt(key, &Image::default());
                 }
             }
@@ -143,7 +214,7 @@ impl Guesses {
             }
             self.reserve(host)?;
         }
-        Ok(())
+        Ok(self.image_bytes > known_bytes)
     }
 
     /// Loads pages at which an evaluation has faulted: at least some of each wave of collections.
@@ -172,7 +243,8 @@ impl Guesses {
         self.reserve(host).map_err(LoadError::Failed)?;
         for wave in steps.chunks(WAVE_MAX) {
             let parts = wave.iter().map(|(key, step)| part(key, PieceCommand::Load(step.clone()))).collect();
-            for ((key, step), result) in wave.iter().zip(host.send(parts, LOAD_TIMEOUT).await) {
+            let results = self.lease.send(host, parts, LOAD_TIMEOUT).await;
+            for ((key, step), result) in wave.iter().zip(results) {
                 let replies = result.map_err(|error| LoadError::Failed(CallFailure::Request(error.error)))?;
                 self.add_pages(key, step, &replies)?;
             }
@@ -187,8 +259,12 @@ impl Guesses {
             return Ok(());
         }
         if !self.held.contains(key) {
+            // Only a lock can tell a swept page from a lost one.
+            if self.inspection(key).is_some() {
+                self.contest(key.clone());
+            }
             // The guess is outdated. Not a plain read of the root, which would wait for an intent without
-            // wounding it. A guess that is certainly wrong gets the root together with the lock.
+            // wounding it. A guess that is certainly wrong gets the root with its lock or inspection.
             self.adopt(key, &Image::default());
             return Ok(());
         }

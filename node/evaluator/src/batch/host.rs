@@ -3,9 +3,9 @@
 use crate::workspace::{Workspace, WorkspaceLimits};
 use anser_model::types::operation::{Environment, Rejection, Reply};
 use anser_model::{Hlc, Key};
-use anser_proto::Tick;
 use anser_proto::consensus::limits::TransactionLimit;
 use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::{Tick, Version};
 use std::time::Duration;
 
 /// A script, a move or an atomic block.
@@ -17,12 +17,22 @@ pub struct BatchCall<T> {
     pub keys: Vec<Key>,
     /// The key from which it moves an item, if it is a move.
     pub source: Option<Key>,
-    /// Whether it is known to use several keys. Its batch then locks its primary before any evaluation.
-    pub needs_locks: bool,
+    /// The keys that it tries to write, in order, if it is known to use several keys. Its batch then locks its
+    /// primary before any evaluation.
+    pub written_keys: Vec<Key>,
+    /// Whether it is known to write nothing.
+    pub only_reads: bool,
     /// The time of its arrival, which is its priority for locks.
     pub began: Hlc,
-    /// The end of all its waits for locks, and of its restarts.
+    /// The end of all its waits for locks, and of its restarts. A large batch postpones it as it advances.
     pub deadline: Tick,
+}
+
+impl<T> BatchCall<T> {
+    /// Whether its batch is certain to be a transaction.
+    pub(super) fn needs_locks(&self) -> bool {
+        !self.written_keys.is_empty()
+    }
 }
 
 /// The end of one evaluation of a call. The host keeps the call's reply or error.
@@ -91,6 +101,9 @@ pub trait BatchHost {
 
     /// The monotonic clock.
     fn now(&self) -> Tick;
+
+    /// The protocol version that all members speak.
+    fn protocol(&self) -> Version;
 
     /// The current time, and a new seed.
     fn environment(&self) -> Environment;

@@ -256,8 +256,15 @@ mod tests {
 
     fn add_on_another_thread(queues: &Queues<(), u8>, ticket: u8) -> Option<Turn<(), u8>> {
         let keys = vec![Key::new("k").unwrap()];
-        let call =
-            BatchCall { ticket, keys, source: None, needs_locks: false, began: Hlc(1), deadline: Tick(1) };
+        let call = BatchCall {
+            ticket,
+            keys,
+            source: None,
+            written_keys: Vec::new(),
+            only_reads: false,
+            began: Hlc(1),
+            deadline: Tick(1),
+        };
         std::thread::scope(|threads| {
             threads.spawn(|| queues.add((), call, |ticket| *ticket == GIVEN_UP).unwrap()).join().unwrap()
         })

@@ -1,10 +1,11 @@
 //! Batches against real registers, one request at a time.
 
 mod host;
+mod large;
+mod unlocked;
 
 use super::{CallFailure, CallOutcome};
 use anser_model::types::operation::Rejection;
-use anser_proto::consensus::limits::TransactionLimit;
 use anser_resp::Frame;
 use host::Gateway;
 
@@ -73,7 +74,7 @@ fn stale_guess_never_becomes_a_reply() {
     for (call, requests, reply) in [
         ("GET n", vec!["read n"], Frame::bulk("7")),
         ("INCR n", vec!["apply n", "lock n", "commit n"], Frame::Integer(8)),
-        ("INCR m; GET n", vec!["lock m", "replace n", "commit m"], Frame::bulk("7")),
+        ("INCR m; GET n", vec!["lock m", "inspect n", "check n", "commit m"], Frame::bulk("7")),
         ("INCR m; INCR n", vec!["lock m", "replace n", "replace n", "commit m"], Frame::Integer(8)),
     ] {
         let gateway = Gateway::default();
@@ -263,19 +264,6 @@ fn missing_page_is_lost_only_if_the_locked_root_needs_it_twice() {
 }
 
 #[test]
-fn call_uses_at_most_4096_keys_and_the_next_one_gets_its_own_batch() {
-    let deletes = |range: std::ops::Range<usize>| {
-        format!("DEL a{}", String::from_iter(range.map(|n| format!(" k{n}"))))
-    };
-    let gateway = Gateway::default();
-    gateway.run(&[&deletes(0..4095), &deletes(5000..5001)]);
-    assert_eq!(gateway.outcomes(), [CONFIRMED, CONFIRMED]);
-    assert_eq!(gateway.requests().iter().filter(|requests| *requests == "commit a").count(), 2);
-    gateway.run(&[&deletes(0..4096)]);
-    assert_eq!(gateway.replies(), [Frame::error(format!("{}; split it", TransactionLimit::Keys(4096)))]);
-}
-
-#[test]
 fn unavailable_key_fails_only_the_calls_that_use_it() {
     let gateway = Gateway::default();
     gateway.unavailable.set(Some("c"));
@@ -315,7 +303,7 @@ fn small_command_on_a_large_value_gets_time_to_replicate_it() {
     gateway.plain("SETRANGE b 9999999 x");
     gateway.delays.set(Some(("replace b", 6000)));
     gateway.run(&["block INCR a; EXPIRE b 999"]);
-    assert_eq!(gateway.requests(), ["lock a", "replace b", "commit a"]);
+    assert_eq!(gateway.requests(), ["lock a", "replace b, renew a", "commit a"]);
 }
 
 #[test]
@@ -331,8 +319,9 @@ fn large_primary_gets_a_long_lease_after_its_rehearsal_or_its_previous_batch() {
 }
 
 #[test]
-fn batch_that_finds_many_keys_takes_a_longer_lease_before_it_locks_them() {
+fn batch_that_finds_many_keys_and_cannot_renew_takes_a_longer_lease_first() {
     let gateway = Gateway::default();
+    gateway.is_upgrading.set(true);
     let keys = String::from_iter((0..600).map(|number| format!(" job:{number}")));
     gateway.run_declaring("a", &[&format!("block EXISTS{keys}; INCR a")]);
     assert_eq!(gateway.requests()[..3], ["lock a", "release a", "lock a"]);
@@ -343,6 +332,7 @@ fn batch_that_finds_many_keys_takes_a_longer_lease_before_it_locks_them() {
 #[test]
 fn narrow_batch_does_not_inherit_the_lease_of_a_wide_one() {
     let gateway = Gateway::default();
+    gateway.is_upgrading.set(true);
     let keys = String::from_iter((0..600).map(|number| format!(" job:{number}")));
     gateway.arrives_during.set(Some(("commit a", "block INCR b; INCR a")));
     gateway.run_declaring("a", &[&format!("block EXISTS{keys}; INCR a")]);
@@ -358,7 +348,7 @@ fn batch_releases_its_locks_before_it_waits_for_memory() {
             gateway.freeze_peeks();
         }
         gateway.plain("SETRANGE b 900 x");
-        gateway.free_bytes.set(Some(500));
+        gateway.free_bytes.set(Some(1000));
         gateway.run(&["block INCR a; APPEND b y"]);
         let released = if has_stale_peeks { "replace b; release a, release b" } else { "release a" };
         let requests = gateway.requests().join("; ");

@@ -43,8 +43,8 @@ use results::{BatchResults, ResultsJson};
 use ring::digest::{SHA256, digest};
 use tokio_util::sync::CancellationToken;
 
-/// The size limit of a request's body. A transaction can write as much.
-const BODY_BYTES_MAX: usize = anser_proto::consensus::limits::COMMAND_BYTES_MAX;
+/// The size limit of a request's body.
+const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Run a batch
 ///

@@ -15,9 +15,9 @@ use anser_evaluator::batch::{self, BatchCall, BatchHost, CallFailure, CallOutcom
 use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_model::types::operation::{Environment, Reply};
 use anser_model::{Hlc, Key, KeyspaceId};
-use anser_proto::Tick;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::{Tick, Version};
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -64,6 +64,8 @@ struct Ticket {
     is_repeated: bool,
     is_brief: bool,
     declared_keys: usize,
+    /// The time from which the call is overdue. A large batch postpones only its own copy of it.
+    deadline: Instant,
     /// It holds at most two messages, since a batch awaits each evaluation unless it gives the call up.
     messages: mpsc::UnboundedSender<BatchMessage>,
 }
@@ -86,7 +88,9 @@ pub(super) struct Submission {
     /// See [`BatchCall::keys`].
     pub keys: Vec<Key>,
     pub source: Option<Key>,
-    pub needs_locks: bool,
+    /// See [`BatchCall::written_keys`].
+    pub written_keys: Vec<Key>,
+    pub only_reads: bool,
     /// See [`BatchCall::began`].
     pub began: Hlc,
     pub deadline: Instant,
@@ -117,7 +121,8 @@ impl CallBatches {
             shared_run_max,
             keys,
             source,
-            needs_locks,
+            written_keys,
+            only_reads,
             began,
             deadline,
             is_brief,
@@ -136,11 +141,13 @@ impl CallBatches {
                 is_repeated,
                 is_brief,
                 declared_keys: keys.len(),
+                deadline,
                 messages,
             },
             keys,
             source,
-            needs_locks,
+            written_keys,
+            only_reads,
             began,
             deadline: store.tick().plus_us(left.as_micros() as u64),
         };
@@ -293,6 +300,10 @@ impl BatchHost for Runner<'_> {
         self.context.store.tick()
     }
 
+    fn protocol(&self) -> Version {
+        self.context.store.cluster_version()
+    }
+
     fn environment(&self) -> Environment {
         self.context.store.environment(Some(&self.context.keyspace))
     }
@@ -373,10 +384,10 @@ impl BatchHost for Runner<'_> {
         self.memory.release();
     }
 
-    fn is_abandoned(&self, BatchCall { ticket, deadline, .. }: &BatchCall<Ticket>) -> bool {
+    fn is_abandoned(&self, BatchCall { ticket, .. }: &BatchCall<Ticket>) -> bool {
         // A client may also close only its sending side, and so a call that is in time still runs.
         let has_left = ticket.ending.is_cancelled() || ticket.messages.is_closed();
-        has_left && (ticket.is_repeated || *deadline <= self.now())
+        has_left && (ticket.is_repeated || ticket.deadline <= Instant::now())
     }
 
     fn finish(&self, ticket: Ticket, outcome: CallOutcome<StoreError>) {

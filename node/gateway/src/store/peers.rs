@@ -3,7 +3,7 @@
 use super::{NodeHealth, Store};
 use anser_model::NodeId;
 use anser_proto::gateway::{GatewayReply, GatewayRequest, gateway_of};
-use anser_proto::{Body, Capability, Envelope, Role};
+use anser_proto::{Body, Capability, Envelope, Role, Version};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -20,7 +20,12 @@ impl Store {
 
     /// Whether the coordinator accepts the extension of a request.
     pub(super) fn may_extend_requests(&self) -> bool {
-        self.0.exchange.node.cluster_version().supports(Capability::KeptReplies)
+        self.cluster_version().supports(Capability::KeptReplies)
+    }
+
+    /// The protocol version that all members speak.
+    pub(crate) fn cluster_version(&self) -> Version {
+        self.0.exchange.node.cluster_version()
     }
 
     pub(crate) fn own_id(&self) -> NodeId {

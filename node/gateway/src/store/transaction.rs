@@ -51,7 +51,7 @@ impl StoreError {
 }
 
 impl Store {
-    /// Checks that a caller may run transactions in a keyspace. Even a read locks its key, and so writes.
+    /// Checks that a caller may run transactions in a keyspace. Even a read may lock its key, and so write.
     pub(crate) fn check_transaction(&self, caller: &Caller, keyspace: &Keyspace) -> Result<(), StoreError> {
         self.authorize(caller, &keyspace.name, Permission::Write)?;
         if keyspace.is_linearizable {

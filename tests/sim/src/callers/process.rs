@@ -12,12 +12,13 @@ use anser_evaluator::batch::{BatchCall, BatchHost, CallOutcome, ErrorScope, Eval
 use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_machine::Now;
 use anser_model::types::operation::{
-    Command, Environment, Expiry, KeyCommand, ListCommand, PieceCommand, Reply, Revision, TransactionCommand,
+    Command, Environment, Expiry, Inspection, KeyCommand, ListCommand, PieceCommand, Reply, Revision,
+    TransactionCommand,
 };
 use anser_model::{Hlc, Key, KeyspaceName};
-use anser_proto::Tick;
 use anser_proto::drivers::retry::{Cause, OpError};
 use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
+use anser_proto::{Tick, Version};
 use std::cell::{RefCell, RefMut};
 use std::pin::Pin;
 use std::rc::Rc;
@@ -35,6 +36,10 @@ const MEMORY_WAIT_MAX: Duration = Duration::from_millis(20);
 /// One in this many calls first watches a ledger, with a read that has the following timeout.
 const WATCH_PERIOD: usize = 5;
 const WATCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// One in this many batches claims the lease of the following number of keys, which is long enough to be
+/// renewed.
+const RENEWAL_PERIOD: u64 = 8;
+const RENEWED_KEYS: usize = 1024;
 
 type Task = Pin<Box<dyn Future<Output = ()>>>;
 
@@ -117,13 +122,16 @@ impl Process {
         self.gateway.record.borrow_mut().calls.push(history);
         let keys = program.declared_keys();
         // A gateway knows that of its blocks, but not of its scripts.
-        let needs_locks = keys.len() > 1 && number.is_multiple_of(2);
+        let is_block = number.is_multiple_of(2);
+        let only_reads = is_block && program.only_reads();
+        let written_keys = if is_block && keys.len() > 1 && !only_reads { keys.clone() } else { Vec::new() };
         let watched = program.first_ledger().filter(|_| number.is_multiple_of(WATCH_PERIOD));
         let mut call = BatchCall {
             ticket: Ticket { number, program },
             keys,
             source: None,
-            needs_locks,
+            written_keys,
+            only_reads,
             began,
             deadline,
         };
@@ -226,16 +234,19 @@ impl Gateway {
 
 /// The coverage situation that a request and its replies show.
 fn situation_of(commands: &[Command], replies: &[Reply]) -> Option<Situation> {
-    use TransactionCommand::{Apply, Commit, Replace};
+    use TransactionCommand::{Apply, Commit, Renew, Replace};
     let step = match (commands.first()?, replies.first()?) {
         (Command::Piece(PieceCommand::Image), _) => return Some(Situation::BatchRead),
         (Command::Piece(PieceCommand::Load(_)), Reply::Nil) => return Some(Situation::GuessedPageSwept),
         (Command::Piece(PieceCommand::Load(_)), _) => return Some(Situation::GuessedPageLoaded),
+        (_, Reply::Inspected(Inspection::Locked)) => return Some(Situation::InspectedKeyLocked),
+        (_, Reply::Inspected(_)) if commands.len() == 1 => return Some(Situation::KeyInspectedTwice),
         (Command::Transaction(step), _) => &**step,
         _ => return None,
     };
     match (step, replies.first()?) {
         (Apply { .. }, Reply::Done) => Some(Situation::BatchApplied),
+        (Renew { .. }, Reply::Done) => Some(Situation::LeaseRenewed),
         (Replace { .. }, Reply::Image(_)) => Some(Situation::GuessWrong),
         (Replace { guess: None, .. }, Reply::Done) if commands.len() == 1 => Some(Situation::DraftCleared),
         (Commit { .. }, Reply::Committed) if commands.len() > 2 => Some(Situation::CallsCombined),
@@ -264,6 +275,10 @@ impl BatchHost for Gateway {
         self.wiring.borrow().now.tick
     }
 
+    fn protocol(&self) -> Version {
+        self.wiring.borrow().protocol
+    }
+
     fn environment(&self) -> Environment {
         let mut wiring = self.wiring.borrow_mut();
         Environment {
@@ -282,7 +297,11 @@ impl BatchHost for Gateway {
 
     fn begin(&self, began: Hlc) -> TransactionDriver<OpError> {
         let (origin, _) = self.wiring.borrow_mut().stamp();
-        TransactionDriver::new(origin, began, self.request_bytes_max)
+        let mut driver = TransactionDriver::new(origin, began, self.request_bytes_max);
+        if self.wiring.borrow_mut().rng.below(RENEWAL_PERIOD) == 0 {
+            driver.expect_keys(RENEWED_KEYS);
+        }
+        driver
     }
 
     fn classify(&self, error: &OpError) -> ErrorScope {

@@ -86,6 +86,11 @@ impl CallProgram {
         CallProgram { steps: Vec::from_iter(read), ..CallProgram::default() }
     }
 
+    /// Whether it only reads ledgers.
+    pub fn only_reads(&self) -> bool {
+        !self.steps.is_empty() && self.steps.iter().all(|step| matches!(step.action, Action::Read))
+    }
+
     pub fn declared_keys(&self) -> Vec<Key> {
         let ledgers = self.steps.iter().filter_map(|step| step.ledger).chain(self.unused);
         let streams = self.streams.iter().map(|plan| stream_key(plan.stream));

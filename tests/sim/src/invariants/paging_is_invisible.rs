@@ -10,6 +10,7 @@ const PROPOSER: ProposingReplica = ProposingReplica {
     owner: 1,
     clock: Hlc(1),
     floor: Hlc(0),
+    gc_generation: anser_model::GcGeneration(0),
     issued_max: Hlc(u64::MAX),
     default_ttl_ms: None,
     value_bytes_max: 0,

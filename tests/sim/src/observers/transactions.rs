@@ -17,6 +17,12 @@ pub(super) fn observe_effective(view: &mut View<'_>, slot: usize, id: ProposalId
     let mut recorded: Vec<TransactionId> =
         parent.iter().flat_map(|parent| parent.records()).map(|record| record.id).collect();
     for (step, replies) in &proposal.steps {
+        // An expiry that the primary has not refused is a release.
+        let step = &match (step, &replies[0]) {
+            (TransactionCommand::Expire { .. }, Reply::Skipped) => continue,
+            (TransactionCommand::Expire { id }, _) => TransactionCommand::Release { id: *id, commits: false },
+            _ => step.clone(),
+        };
         let (TransactionCommand::Commit { id, .. } | TransactionCommand::Release { id, .. }) = step else {
             continue;
         };

@@ -183,6 +183,7 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
         owner: 1,
         clock: request.issued,
         floor,
+        gc_generation: anser_model::GcGeneration(0),
         issued_max,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,

@@ -30,7 +30,8 @@ pub use request::{
 
 use super::KeyState;
 use crate::hlc::Hlc;
-use crate::types::operation::{Collection, Entry, Image, Revision, StreamId, Value};
+use crate::id::GcGeneration;
+use crate::types::operation::{Collection, Entry, Image, Inspection, Revision, StreamId, Value};
 use crate::types::pages::{BaseLayers, Layer, Pages};
 use alloc::boxed::Box;
 use kept::KeptReplies;
@@ -113,6 +114,14 @@ impl Proposal {
         self.draft().map_or(self.revision, |draft| draft.revision)
     }
 
+    fn inspect(&self, gc_generation: GcGeneration) -> Inspection {
+        match (self.intent(), &self.entry) {
+            (Some(_), _) => Inspection::Locked,
+            (None, Some(_)) => Inspection::Present(self.revision),
+            (None, None) => Inspection::Absent { revision: self.revision, gc_generation },
+        }
+    }
+
     fn draft(&self) -> Option<&Draft> {
         self.intent()?.draft.as_ref()
     }
@@ -179,6 +188,11 @@ impl Register {
         let mut image = Image::of(entry, &self.base(&Pages::default()));
         image.is_locked = self.accepted().and_then(Proposal::intent).is_some();
         image
+    }
+
+    /// The result of an inspection, if a quorum has reported this state in this generation of tombstone GC.
+    pub fn inspect(&self, gc_generation: GcGeneration) -> Inspection {
+        self.accepted().unwrap_or(&Proposal::default()).inspect(gc_generation)
     }
 
     /// Whether the replica has seen no ballot.

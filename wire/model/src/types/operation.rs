@@ -30,10 +30,11 @@ pub use collection::{
 };
 pub use command::{
     Age, BitField, BitRange, Bookmark, Bound, Claim, ClaimOptions, Claimant, CommandFeature, Comparison,
-    DELIVERY_BYTES_MAX, DeliveryTime, End, FieldAction, GroupCommand, KeyCommand, LEASE_MS_FIRST,
+    DELIVERY_BYTES_MAX, DeliveryTime, End, FieldAction, GroupCommand, Inspection, KeyCommand, LEASE_MS_FIRST,
     LEASE_MS_MAX, ListCommand, MapCommand, MemberRange, NewStreamId, Overflow, PageCommand, Piece,
-    PieceCommand, Presence, ReplySize, STREAM_STEP_BYTES_MAX, SetCommand, SortedSetCommand, StreamCommand,
-    StreamTrim, StringCommand, Summary, TransactionCommand, TransactionId, TrimThreshold,
+    PieceCommand, Presence, RENEWED_LEASE_MS_MIN, ReplySize, STREAM_STEP_BYTES_MAX, SetCommand,
+    SortedSetCommand, StreamCommand, StreamTrim, StringCommand, Summary, TransactionCommand, TransactionId,
+    TrimThreshold,
 };
 pub use content::DecodedImage;
 pub use edit::{Edit, Edits};
@@ -282,6 +283,8 @@ pub enum Reply {
     Pages(#[serde(skip)] PageMap),
     /// A result that only streams have.
     Stream(Box<StreamReply>),
+    /// The state of a key that a transaction does not lock.
+    Inspected(Inspection),
 }
 
 impl From<StreamReply> for Reply {
@@ -342,6 +345,7 @@ impl Reply {
             | Reply::Rank(..)
             | Reply::Kind(_)
             | Reply::Observed(_)
+            | Reply::Inspected(_)
             | Reply::Summary(_)
             | Reply::Pages(_)
             | Reply::Committed

@@ -21,7 +21,7 @@ mod tests;
 pub use batch::fitting;
 pub use step::{DraftReplacement, Part, PartError, RunEnding, Step};
 
-use crate::consensus::limits::{REPLY_BYTES_MAX, TransactionLimit};
+use crate::consensus::limits::{KeyLimits, REPLY_BYTES_MAX, TransactionLimit};
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -36,6 +36,8 @@ use run::TransactionRun;
 
 /// Most requests of one step.
 const PARTS_MAX: usize = 128;
+/// A step takes no further request once it has this much data, so that its timeout covers its transfer.
+const WAVE_BYTES_MAX: usize = 8 << 20;
 /// A run claims the first lease once for each so many keys.
 const KEYS_PER_LEASE: usize = 256;
 /// Most restarts. Usually the caller's timeout ends a transaction sooner.
@@ -50,6 +52,7 @@ pub struct TransactionDriver<E> {
     origin: RequestId,
     age: Age,
     request_bytes_max: usize,
+    key_limits: KeyLimits,
     restarts: u32,
     /// The greatest number of keys that a run has had, or is expected to have.
     keys: usize,
@@ -83,11 +86,17 @@ impl<E: Clone> TransactionDriver<E> {
             // All runs share this age, so a transaction keeps its priority in conflicts when it restarts.
             age: Age { began, tiebreak: origin.hash64() },
             request_bytes_max,
+            key_limits: KeyLimits::PLAIN,
             restarts: 0,
             keys: 1,
             run: TransactionRun::default(),
             phase: Phase::Open,
         }
+    }
+
+    /// Replaces the limits of a transaction without scripts.
+    pub fn set_key_limits(&mut self, limits: KeyLimits) {
+        self.key_limits = limits;
     }
 
     /// The ID of the current run.
@@ -186,7 +195,7 @@ impl<E: Clone> TransactionDriver<E> {
                 self.open(verdicts)
             }
             Phase::Replacing(unsent, _) => {
-                let wave: Vec<DraftReplacement> = unsent.drain(..unsent.len().min(PARTS_MAX)).collect();
+                let wave: Vec<DraftReplacement> = unsent.drain(..wave_length(unsent)).collect();
                 Step::Send(wave.into_iter().map(|replacement| self.replacing(replacement)).collect())
             }
             Phase::Committing(last_writes) => match &self.run.primary {
@@ -250,9 +259,10 @@ impl<E: Clone> TransactionDriver<E> {
         }
     }
 
-    fn lease_ms(&self) -> u64 {
+    /// The lease of the next locks.
+    pub fn lease_ms(&self) -> u64 {
         // The lease grows with each restart, or other requests could abort a slow transaction every time.
-        backoff(LEASE_MS_FIRST * self.keys.div_ceil(KEYS_PER_LEASE) as u64, LEASE_MS_MAX, self.restarts)
+        backoff(first_lease_ms(self.keys), LEASE_MS_MAX, self.restarts)
     }
 
     fn begin_staging(&mut self, commands: Vec<(Key, Command)>, last_writes: Option<Vec<Command>>) {
@@ -267,7 +277,7 @@ impl<E: Clone> TransactionDriver<E> {
 
     /// Checks the limits of the run with some distinct keys.
     fn admit<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) -> Result<(), TransactionLimit> {
-        let count = self.run.check(keys)?;
+        let count = self.run.check(keys, self.key_limits)?;
         self.expect_keys(count);
         Ok(())
     }
@@ -355,6 +365,22 @@ impl<E: Clone> TransactionDriver<E> {
             Err(PartError { error, .. }) => Phase::Ended(RunEnding::Failed(error)),
         }
     }
+}
+
+/// The lease of a first run with this many keys.
+pub fn first_lease_ms(keys: usize) -> u64 {
+    (LEASE_MS_FIRST * keys.div_ceil(KEYS_PER_LEASE) as u64).min(LEASE_MS_MAX)
+}
+
+/// The number of leading replacements that are sent together.
+fn wave_length(unsent: &VecDeque<DraftReplacement>) -> usize {
+    let mut bytes = 0;
+    let fits = |replacement: &&DraftReplacement| {
+        let has_room = bytes < WAVE_BYTES_MAX;
+        bytes += replacement.writes.iter().map(Command::payload_bytes).sum::<usize>();
+        has_room
+    };
+    unsent.iter().take(PARTS_MAX).take_while(fits).count()
 }
 
 /// The ending of a run in which one of these replies is a rejection.

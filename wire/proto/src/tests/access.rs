@@ -20,7 +20,7 @@ use anser_model::ring::{
     AccessAction, AccessChange, CertificateName, Change, ChangeId, ClusterSpec, DcName, MemberChange,
     MemberChanges, MemberState, NodeName, Permission, Record, RosterEntry, Weight, ZoneName,
 };
-use anser_model::types::operation::{Command, PieceCommand};
+use anser_model::types::operation::{Command, PieceCommand, TransactionCommand, TransactionId};
 use anser_model::{ClusterId, DirectoryId, KeyspaceName, RingVersion};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -322,11 +322,14 @@ fn gateway_accepts_only_the_messages_of_other_members_gateways() {
 }
 
 #[test]
-fn only_the_local_gateway_may_peek() {
+fn only_the_local_gateway_may_send_internal_commands() {
     let Body::Client(ClientRequest::Execute(mut execute)) = sample("client execute read") else { panic!() };
     let operator = Sender::Operator("alice");
-    for peek in [PieceCommand::Peek, PieceCommand::Load(Vec::new())] {
-        execute.request.commands = vec![Command::Piece(peek)];
+    let reads = [PieceCommand::Peek, PieceCommand::Load(Vec::new()), PieceCommand::Inspect { waits: false }];
+    let id = TransactionId([1; 16]);
+    let steps = [TransactionCommand::Renew { id, lease_ms: 1000 }, TransactionCommand::Expire { id }];
+    for command in reads.map(Command::Piece).into_iter().chain(steps.map(Command::from)) {
+        execute.request.commands = vec![command];
         let envelope =
             message(operator, Body::Client(ClientRequest::Execute(execute.clone())), Role::Coordinator);
         assert_eq!(authorize(operator, &envelope, Some(&record())), Err(Denial::WrongKind));

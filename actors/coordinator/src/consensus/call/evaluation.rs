@@ -9,19 +9,21 @@ use crate::consensus::preference::Preference;
 use crate::quorum::operation::Cx;
 use alloc::boxed::Box;
 use anser_machine::{Count, RegisterCount};
+use anser_model::GcGeneration;
 use anser_model::state::register::Register;
-use anser_model::types::operation::{Command, Environment, Revision, apply_over, run_request};
+use anser_model::types::operation::{Command, Environment, Reply, Revision, apply_over, run_request};
 
 #[derive(Debug)]
 pub(super) struct ReadEvaluation {
     register: Box<Register>,
+    gc_generation: GcGeneration,
     /// The same in every pass, so that random choices need the same pages.
     environment: Environment,
     pub working_set: WorkingSet,
 }
 
 impl ReadEvaluation {
-    pub fn new(register: Box<Register>, cx: &mut Cx<'_>) -> ReadEvaluation {
+    pub fn new(register: Box<Register>, gc_generation: GcGeneration, cx: &mut Cx<'_>) -> ReadEvaluation {
         // Read commands use the revision and the writer only to seed their random choices.
         let environment = Environment {
             next_revision: Revision::default(),
@@ -31,7 +33,7 @@ impl ReadEvaluation {
             value_bytes_max: cx.view.config.value_bytes_max,
             can_page: false,
         };
-        ReadEvaluation { register, environment, working_set: WorkingSet::default() }
+        ReadEvaluation { register, gc_generation, environment, working_set: WorkingSet::default() }
     }
 }
 
@@ -42,11 +44,16 @@ impl RegisterCall {
         preference: &Preference,
         cx: &mut Cx<'_>,
     ) -> Next {
-        let ReadEvaluation { register, environment, working_set } = &mut evaluation;
+        let ReadEvaluation { register, gc_generation, environment, working_set } = &mut evaluation;
         let pages = working_set.pages(&self.target, cx.view);
         let base = register.base(&pages);
         let read = |command: &Command| apply_over(command, register.entry(), &base, environment).0;
-        let replies = run_request(&self.request.commands, read);
+        let mut replies = run_request(&self.request.commands, read);
+        if self.request.is_inspection()
+            && let Some(reply) = replies.first_mut()
+        {
+            *reply = Reply::Inspected(register.inspect(*gc_generation));
+        }
         let faults = base.into_faults();
         if faults.is_empty() {
             cx.out.count(Count::Register(RegisterCount::FastRead));

@@ -5,6 +5,9 @@
 //! | finish a record | install every secondary's intent | `Forget` |
 //! | resolve an intent | discard the primary's intent | install if the primary has a record, else discard |
 //!
+//! A transaction renews its lease only at its primary. If it has done so, the primary refuses the first step
+//! of a resolution for an ended lease, and the task ends.
+//!
 //! Invariants (I-61, I-62): the second step follows the acknowledgement of all of the first. A task is
 //! dropped only after it has tried every key, so that an unavailable key keeps no other locked.
 
@@ -21,10 +24,10 @@ use alloc::vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::Key;
 use anser_model::state::register::{CommitRecord, Request};
-use anser_model::types::operation::{Claim, Reply, TransactionCommand, TransactionId};
+use anser_model::types::operation::{Claim, RENEWED_LEASE_MS_MIN, Reply, TransactionCommand, TransactionId};
 use anser_proto::client::{ClientReply, Outcome};
 use anser_proto::consensus::register::ExecuteRequest;
-use anser_proto::{Body, Tick};
+use anser_proto::{Body, Capability, Tick};
 
 /// Most requests that a task sends together, as one wave.
 const WAVE_MAX: u8 = 128;
@@ -70,15 +73,29 @@ pub(in crate::consensus) struct Cleanup {
 impl Work {
     /// Starts the task, unless it is running. `round_us` is the duration of a round on its key.
     pub fn start(self, key_id: KeyId, round_us: u64, cleanups: &mut Cleanups, cx: &mut Cx<'_>) {
+        let may_be_renewed =
+            self.may_be_renewed() && cx.view.protocol.supports(Capability::LargeTransactions);
         let count = match self {
             Work::Finish(_) => None,
+            // The primary's answer shows whether the lease has ended.
+            Work::Resolve { .. } if may_be_renewed => None,
             Work::Resolve { is_expired: true, .. } => Some(RegisterCount::IntentExpired),
             Work::Resolve { is_expired: false, .. } => Some(RegisterCount::IntentWounded),
         };
-        let is_started = cleanups.start(Cleanup::new(key_id, self), 0, round_us, cx);
+        let mut cleanup = Cleanup::new(key_id, self);
+        if may_be_renewed {
+            cleanup.command = TransactionCommand::Expire { id: cleanup.id.transaction };
+        }
+        let is_started = cleanups.start(cleanup, 0, round_us, cx);
         if is_started && let Some(count) = count {
             cx.out.count(Count::Register(count));
         }
+    }
+
+    /// Whether a secondary's lease has ended, but its transaction may have renewed that of its primary.
+    fn may_be_renewed(&self) -> bool {
+        let Work::Resolve { claim, is_expired: true } = self else { return false };
+        claim.primary.is_some() && claim.lease_ms >= RENEWED_LEASE_MS_MIN
     }
 }
 
@@ -162,11 +179,19 @@ impl Task for Cleanup {
         Some(op)
     }
 
-    fn on_answer(&mut self, attempt: Attempt, answer: Answer, _: &mut Cx<'_>) -> bool {
+    fn on_answer(&mut self, attempt: Attempt, answer: Answer, cx: &mut Cx<'_>) -> bool {
         let Some(key) = self.awaited.remove(&attempt) else { return false };
         match answer {
             Answer::Forwarded(ClientReply { outcome: Outcome::Executed(executed), .. }) => {
                 self.has_progressed = true;
+                if matches!(self.command, TransactionCommand::Expire { .. }) {
+                    if executed.replies == [Reply::Skipped] {
+                        // The transaction may still commit, so its intent must stay.
+                        self.last = None;
+                    } else {
+                        cx.out.count(Count::Register(RegisterCount::IntentExpired));
+                    }
+                }
                 if let Some(TransactionCommand::Release { commits, .. }) = &mut self.last {
                     *commits = executed.replies == [Reply::Committed];
                 }

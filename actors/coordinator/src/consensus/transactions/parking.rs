@@ -234,8 +234,10 @@ impl Parking {
         let is_plain = |request: &Request| request.transaction().is_none() && request.waits_for(holder.id);
         let leases = if requests().any(is_plain) { 1 } else { TRANSACTION_WAIT_LEASES };
         let left_ms = wait_left_ms(intent, leases, round_us, now.wall_ms);
-        let is_expired = left_ms == 0;
-        if is_expired || requests().filter_map(Request::new_claim).any(|claim| wounds(claim, holder)) {
+        let is_wounded = requests().filter_map(Request::new_claim).any(|claim| wounds(claim, holder));
+        // A wound takes precedence, since a renewal of the lease must not leave a deadlock.
+        let is_expired = left_ms == 0 && !is_wounded;
+        if is_expired || is_wounded {
             tasks.push(Work::Resolve { claim: holder.clone(), is_expired });
         } else {
             self.review_at = now.tick.plus_ms(left_ms);
@@ -272,7 +274,8 @@ fn wounds(waiting: &Claim, holder: &Claim) -> bool {
 /// The rest of a wait of some leases. A time far in the future comes from a wrong clock, and ends it too.
 fn wait_left_ms(intent: &Intent, leases: u64, round_us: u64, now_ms: u64) -> u64 {
     let wait_ms = leases * effective_lease_ms(intent.claim.lease_ms, round_us);
-    wait_ms.saturating_sub(now_ms.abs_diff(intent.time_ms))
+    // A large transaction may have renewed its lease.
+    wait_ms.saturating_sub(now_ms.abs_diff(intent.time_ms)).max(intent.lease_left_ms(now_ms))
 }
 
 /// The minimum in rounds grows with the claimed lease. Where rounds are slow, the first restarts would

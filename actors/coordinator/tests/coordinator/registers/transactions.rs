@@ -136,6 +136,41 @@ fn expired_intent_follows_its_primary() {
 }
 
 #[test]
+fn long_lease_of_a_secondary_ends_only_if_its_primary_has_not_renewed_it() {
+    let expire = || (key("primary"), TransactionCommand::Expire { id: id(HOLDER) }.into());
+    for (answer, commits) in
+        [(Reply::Skipped, None), (Reply::Done, Some(false)), (Reply::Committed, Some(true))]
+    {
+        let mut bank = locked_by(lease(HOLDER, Some("primary"), 1000));
+        pass_ms(&mut bank, 1000);
+        let sent = bank.run_command(Command::Get);
+        assert_eq!(cleanups(&sent), [expire()]);
+        let released = commits.map(|commits| (bank.key.clone(), release(commits)));
+        assert_eq!(cleanups(&acknowledge(&mut bank, &sent[0], answer)), Vec::from_iter(released));
+        assert_eq!(bank.counted(RegisterCount::IntentExpired), commits.iter().count());
+    }
+}
+
+#[test]
+fn older_transaction_wounds_whatever_the_holder_has_renewed() {
+    let mut bank = locked_by(lease(HOLDER, Some("primary"), 1000));
+    pass_ms(&mut bank, 2000);
+    let sent = bank.run_command(lock(4, Some("other")));
+    assert_eq!(cleanups(&sent), [(key("primary"), release(false))]);
+}
+
+#[test]
+fn primary_is_not_resolved_while_its_lease_is_renewed() {
+    let mut bank = locked_by(lease(HOLDER, None, 1000));
+    pass_ms(&mut bank, 1000);
+    assert_eq!(bank.execute(TransactionCommand::Renew { id: id(HOLDER), lease_ms: 500 }.into()), Reply::Done);
+    let mut sent = bank.run_command(Command::Get);
+    sent.extend(pass_ms(&mut bank, 450));
+    assert_eq!(cleanups(&sent), []);
+    assert_eq!(cleanups(&pass_ms(&mut bank, 100)), [(bank.key.clone(), release(false))]);
+}
+
+#[test]
 fn only_an_older_transaction_that_holds_another_key_wounds() {
     for (waiting, wounds) in [(lock(4, Some("other")), 1), (lock(4, None), 0), (lock(6, Some("other")), 0)] {
         let mut bank = locked(Some("primary"));

@@ -51,6 +51,7 @@ fn register(commands: &[Command]) -> Register {
         owner: 7,
         clock: WRITTEN,
         floor: Hlc(0),
+        gc_generation: anser_model::GcGeneration(0),
         issued_max: WRITTEN,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,

@@ -47,6 +47,7 @@ pub(super) fn state_of(values: &[&[u8]]) -> KeyState {
         owner: 7,
         clock,
         floor: Hlc(0),
+        gc_generation: anser_model::GcGeneration(0),
         issued_max: clock,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,

@@ -151,6 +151,7 @@ fn registers_without_a_value() -> [Bytes; 3] {
             owner: 7,
             clock,
             floor: Hlc(0),
+            gc_generation: anser_model::GcGeneration(0),
             issued_max: clock,
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,

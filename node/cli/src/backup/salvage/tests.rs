@@ -27,6 +27,7 @@ fn counter(key: &'static str, later: Vec<Vec<Command>>) -> SalvagedEntry {
         owner: 1,
         clock,
         floor: Hlc::default(),
+        gc_generation: anser_model::GcGeneration(0),
         issued_max: Hlc::from_ms(1_060_000),
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,

@@ -66,6 +66,7 @@ mod tests {
             owner: 1,
             clock,
             floor: Hlc::default(),
+            gc_generation: anser_model::GcGeneration(0),
             issued_max: clock,
             default_ttl_ms: None,
             value_bytes_max: 100,

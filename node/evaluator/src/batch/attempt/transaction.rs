@@ -1,8 +1,10 @@
-//! One run of a batch as a transaction: lock the primary, replace the secondaries' drafts, and commit.
+//! One run of a batch as a transaction: lock the primary, replace the secondaries' drafts, inspect the keys
+//! that it only reads, and commit.
 //!
-//! Invariant (I-65): the commit is sent only once every key of the last evaluation is locked, with the
-//! content that this evaluation has seen.
+//! Invariant (I-65): the commit is sent only once every key of the last evaluation is locked or has passed its
+//! inspections, with the content that this evaluation has seen.
 
+use super::unlocked::Comparison;
 use super::{BatchAttempt, CONFIRMATION_TIMEOUT_MIN, FOLLOW_UP_TIMEOUT_MIN, Waiting};
 use crate::batch::drafts::Drafts;
 use crate::batch::evaluation::BatchEvaluation;
@@ -10,8 +12,12 @@ use crate::batch::host::{BatchHost, CallFailure};
 use crate::batch::interruption::Interruption;
 use anser_model::Key;
 use anser_model::types::operation::{Command, PieceCommand, Reply};
+use anser_proto::Capability;
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
 use anser_proto::drivers::transaction::{RunEnding, Step};
+use futures_util::future::join;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The further time of a request for each MiB in the batch's keys. However small its commands are, a lock
@@ -27,6 +33,14 @@ const WIDE_KEY_WEIGHT: usize = 3;
 /// A batch gives up a short lease for a longer one only while it has this much time left.
 const RELOCK_TIME_MIN: Duration = Duration::from_secs(2);
 
+/// The result of replacing the secondaries' drafts.
+struct Replaced<E> {
+    comparison: Comparison,
+    /// The reason why the writes cannot commit. It is final only if all guesses were right, since the real
+    /// values may lead to other writes.
+    refusal: Option<CallFailure<E>>,
+}
+
 impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
     /// One run of a transaction. `rehearsal` is the last evaluation, if it has the current guesses. Even a
     /// commit returns an [`Interruption`], which holds the outcome.
@@ -41,20 +55,21 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let mut evaluation = self.lock(&primary, rehearsal).await?;
         let mut drafts = Drafts::new(primary);
         let mut is_late = false;
-        // A wrong guess or a dropped call invalidates the evaluation. The locks stay, so no guess is wrong
-        // twice. The loop ends, since each repetition has locked a further key, or has fewer calls.
+        // A wrong guess or a dropped call invalidates the evaluation. The locks stay, so no guess is wrong more
+        // than twice. The loop ends at the deadline, unless a repetition has fewer calls.
         loop {
-            if self.replace(&mut drafts, &evaluation).await? {
-                // One more repetition may start after the deadline, so that a long wait is not in vain.
-                if is_late {
-                    return Err(CallFailure::Expired.into());
+            match self.confirm(&mut drafts, &evaluation).await? {
+                // The evaluation stands until the lock of the contested key shows another content.
+                Comparison::Contested if !is_late => {
+                    is_late = self.host.now() >= self.deadline();
+                    continue;
                 }
-                is_late = self.host.now() >= self.deadline();
-            } else if self.drop_abandoned_calls() {
+                // One more repetition may start after the deadline, so that a long wait is not in vain.
+                Comparison::Corrected if !is_late => is_late = self.host.now() >= self.deadline(),
+                Comparison::Contested | Comparison::Corrected => return Err(CallFailure::Expired.into()),
                 // The other calls were ready to commit. Without the dropped ones, they may use further keys.
-                is_late = false;
-            } else {
-                break;
+                Comparison::Confirmed if self.drop_abandoned_calls() => is_late = false,
+                Comparison::Confirmed => break,
             }
             // An evaluation must not predate the writes that it reads, or its TTLs would cut theirs short.
             // The seed stays, so that a script with random choices names the keys that are locked.
@@ -74,7 +89,7 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
     ) -> Result<BatchEvaluation, Interruption<H::Error>> {
         // The primary's lease must last until all secondaries are locked. It is claimed before their number
         // is known, which is therefore estimated.
-        let certain = self.members.iter().filter(|member| member.call.needs_locks);
+        let certain = self.members.iter().filter(|member| member.call.needs_locks());
         let declared = certain.map(|member| member.call.keys.len()).max().unwrap_or(0);
         let expects_wide = self.is_wide();
         let weight = if expects_wide { WIDE_KEY_WEIGHT } else { 1 };
@@ -84,6 +99,14 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let Some(Reply::Image(image)) = self.drive(Duration::ZERO).await?.pop() else {
             return Err(Interruption::Restart(CallFailure::Expired));
         };
+        if self.protocol.supports(Capability::LargeTransactions) {
+            self.guesses.lease.begin(
+                primary.clone(),
+                self.driver.id(),
+                self.driver.lease_ms(),
+                self.host.now(),
+            );
+        }
         // The calls that have arrived during the wait share the lock. They may still join, since it is the
         // commit that confirms them.
         let has_changed = self.fill() || image.digest() != self.guesses.digest(primary);
@@ -103,9 +126,15 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         self.guesses.hold(primary.clone());
         self.prefetch().await?;
         let evaluation = self.evaluate().await?;
-        // A lease cannot be extended. Another gateway would abort this run, which would find that out only
+        // An inspection would probably find these intents too, and cost a further wave.
+        self.guesses.contest_busy_keys();
+        // Without a renewal of its lease, another gateway would abort this run, which would find that out only
         // after it had locked all its keys.
-        if self.is_wide() && !expects_wide && self.time_left() >= RELOCK_TIME_MIN {
+        if !self.guesses.lease.is_renewable()
+            && self.is_wide()
+            && !expects_wide
+            && self.time_left() >= RELOCK_TIME_MIN
+        {
             return Err(Interruption::Restart(CallFailure::Expired));
         }
         Ok(evaluation)
@@ -125,23 +154,58 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         self.precedent.has_undeclared && self.precedent.keys.len() > WIDE_KEYS
     }
 
-    /// Locks the secondaries, and sends them their writes. Returns whether a guess was wrong.
+    /// Compares all keys besides the primary with an evaluation, and stages its writes.
+    async fn confirm(
+        &mut self,
+        drafts: &mut Drafts,
+        evaluation: &BatchEvaluation,
+    ) -> Result<Comparison, Interruption<H::Error>> {
+        let mut unlocked = self.unlocked_keys(evaluation);
+        unlocked.retain(|key| !drafts.holds(key));
+        let due = self.first_pass(&unlocked);
+        // A single read under all locks is itself the moment at which the batch takes effect.
+        let is_single = due.len() == 1 && unlocked.len() == 1;
+        let first_pass = self.inspection(due, false);
+        let replacing = self.replace(drafts, evaluation, &unlocked);
+        let (replaced, inspected) = match is_single {
+            true => (replacing.await?, first_pass.await?),
+            false => {
+                // Neither is dropped midway, since the driver must learn the results of its requests.
+                let (replaced, inspected) = join(replacing, first_pass).await;
+                (replaced?, inspected?)
+            }
+        };
+        let comparison = replaced.comparison.max(self.record_first_pass(inspected)?);
+        if comparison != Comparison::Confirmed {
+            return Ok(comparison);
+        }
+        let changed = if is_single { None } else { self.second_pass(&unlocked, false).await? };
+        let Some(changed) = changed else {
+            return replaced.refusal.map_or(Ok(Comparison::Confirmed), |failure| Err(failure.into()));
+        };
+        changed.into_iter().for_each(|key| self.guesses.contest(key));
+        Ok(Comparison::Contested)
+    }
+
+    /// Locks the secondaries, and sends them their writes.
     async fn replace(
         &mut self,
         drafts: &mut Drafts,
         evaluation: &BatchEvaluation,
-    ) -> Result<bool, Interruption<H::Error>> {
-        let bytes: usize = evaluation.writes.values().flatten().map(Command::payload_bytes).sum();
+        unlocked: &BTreeSet<Key>,
+    ) -> Result<Replaced<H::Error>, Interruption<H::Error>> {
+        let bytes = evaluation.written_bytes();
         let mut refusal =
             (bytes > COMMAND_BYTES_MAX).then_some(CallFailure::TooLarge(TransactionLimit::CommandBytes));
-        let mut due = drafts.due(evaluation, &self.guesses, &self.driver);
+        let mut due = drafts.due(evaluation, unlocked, &self.guesses, &self.driver);
         if refusal.is_some() {
             // The size may follow from a wrong guess, so the keys are locked before it is reported.
             due.iter_mut().for_each(|replacement| replacement.writes.clear());
         }
+        self.driver.expect_keys(bytes / BYTES_PER_KEY);
         // A key's first request locks it, checks its guess and stages its writes, all in one round.
         self.driver.replace(due.clone());
-        let mut is_wrong = false;
+        let mut comparison = Comparison::Confirmed;
         for (mut replacement, verdict) in due.into_iter().zip(self.drive(FOLLOW_UP_TIMEOUT_MIN).await?) {
             // After a wrong guess or a rejection, the key is locked without a draft. Its writes remain due.
             if verdict != Reply::Done {
@@ -151,7 +215,7 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
                 // The guess was wrong, and this is the content under the lock.
                 Reply::Image(image) => {
                     self.adopt(&replacement.key, &image)?;
-                    is_wrong = true;
+                    comparison = Comparison::Corrected;
                 }
                 Reply::Rejected(why) => refusal = Some(CallFailure::Rejected(why)),
                 _ => {}
@@ -159,30 +223,43 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
             self.guesses.hold(replacement.key.clone());
             drafts.record(replacement.key, replacement.writes);
         }
-        // A refusal is final only if all guesses were right. The real values may lead to other writes.
-        if !is_wrong && let Some(failure) = refusal {
-            return Err(failure.into());
-        }
-        Ok(is_wrong)
+        Ok(Replaced { comparison, refusal })
+    }
+
+    /// The size of the values that the requests of the batch replicate.
+    fn value_bytes(&self) -> usize {
+        self.guesses.image_bytes().max(self.precedent.image_bytes)
+    }
+
+    /// The further time of each request. Without it, a run on large values would always fail.
+    pub(super) fn transfer_time(&self) -> Duration {
+        TIME_PER_MIB * (self.value_bytes() >> 20) as u32
     }
 
     /// Sends requests until the driver has replies, or the run ends.
     pub(super) async fn drive(&mut self, timeout_min: Duration) -> Result<Vec<Reply>, RunEnding<H::Error>> {
-        // Large values take long to replicate. Without a longer timeout the run would always fail, and
-        // without a longer lease a waiting request would abort it.
-        let value_bytes = self.guesses.image_bytes().max(self.precedent.image_bytes);
-        let transfer_time = TIME_PER_MIB * (value_bytes >> 20) as u32;
-        self.driver.expect_keys(value_bytes / BYTES_PER_KEY);
+        // Without a longer lease, a waiting request would abort a run on large values.
+        self.driver.expect_keys((self.value_bytes() / BYTES_PER_KEY).max(self.precedent.keys.len()));
+        let lease = Rc::clone(&self.guesses.lease);
+        lease.lengthen(self.driver.lease_ms());
         loop {
+            if lease.is_lost() {
+                self.driver.cancel();
+            }
             let parts = match self.driver.step() {
                 Step::Send(parts) => parts,
                 Step::Staged(replies) => return Ok(replies),
                 Step::Ended(ending) => return Err(ending),
             };
+            let sent_bytes: usize =
+                parts.iter().flat_map(|part| &part.commands).map(Command::payload_bytes).sum();
+            let transfer_time = self.transfer_time() + TIME_PER_MIB * (sent_bytes >> 20) as u32;
             let timeout = self.driver.timeout(self.time_left().max(timeout_min) + transfer_time);
-            let results = self.host.send(parts, timeout).await;
+            let results = lease.send(self.host, parts, timeout).await;
             if results.iter().any(Result::is_err) {
                 self.failed_timeout_max = self.failed_timeout_max.max(Some(timeout));
+            } else {
+                self.prolong();
             }
             self.driver.record(results);
         }

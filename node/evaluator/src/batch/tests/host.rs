@@ -8,12 +8,12 @@ use anser_model::types::operation::{
 };
 use anser_model::types::pages::{Flush, FlushStep, PageSizes, Pages};
 use anser_model::{Hlc, Key, RequestId};
-use anser_proto::Tick;
 use anser_proto::drivers::transaction::{self, Part, PartError, TransactionDriver};
+use anser_proto::{Tick, Version};
 use anser_resp::Frame;
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -38,6 +38,15 @@ pub struct Gateway {
     pub loses_reply_to: Cell<Option<&'static str>>,
     /// A request, and the call that arrives while it runs.
     pub arrives_during: Cell<Option<(&'static str, &'static str)>>,
+    /// Requests, each with the command that another client runs just before it. Each runs once, in order.
+    pub interferences: RefCell<Vec<(&'static str, &'static str)>>,
+    /// The request before which tombstone GC runs once.
+    pub collects_before: Cell<Option<&'static str>>,
+    gc_generation: Cell<u64>,
+    /// Whether some members run the previous release.
+    pub is_upgrading: Cell<bool>,
+    /// The milliseconds that each wave of requests takes.
+    pub wave_ms: Cell<u64>,
     /// The number of further loads that find their pages deleted.
     pub failed_loads: Cell<usize>,
     /// The key whose requests are refused for a lack of replicas.
@@ -80,6 +89,16 @@ fn steps(text: &str) -> impl Iterator<Item = KeyStep> {
     })
 }
 
+fn written_keys(text: &str) -> Vec<Key> {
+    let commands = steps(text).flat_map(|step| match step {
+        KeyStep::Key { key, command, .. } => vec![(key, command)],
+        KeyStep::Keys { parts, .. } => parts,
+        other => panic!("{other:?}"),
+    });
+    let keys = commands.filter(|(_, command)| !command.is_read()).map(|(key, _)| key);
+    Vec::from_iter(BTreeSet::from_iter(keys))
+}
+
 fn complete(future: impl Future<Output = ()>) {
     assert!(pin!(future).poll(&mut Context::from_waker(Waker::noop())).is_ready());
 }
@@ -93,8 +112,13 @@ fn name(Part { key, commands }: &Part) -> Option<String> {
             TransactionCommand::Replace { .. } => "replace",
             TransactionCommand::Apply { .. } => "apply",
             TransactionCommand::Commit { .. } => "commit",
-            TransactionCommand::Release { .. } | TransactionCommand::Forget { .. } => "release",
+            TransactionCommand::Renew { .. } => "renew",
+            TransactionCommand::Release { .. }
+            | TransactionCommand::Forget { .. }
+            | TransactionCommand::Expire { .. } => "release",
         },
+        Command::Piece(PieceCommand::Inspect { .. }) if commands.len() == 1 => "check",
+        Command::Piece(PieceCommand::Inspect { .. }) => "inspect",
         command if command.is_peek() => return None,
         _ => "read",
     };
@@ -134,12 +158,14 @@ impl Gateway {
         let ticket = Ticket(self.results.borrow().len(), text.to_owned());
         self.results.borrow_mut().push((Frame::Null, None));
         let keys = declared.map_or_else(named, |key| vec![key]);
-        let needs_locks = text.starts_with("block ");
+        let is_block = text.starts_with("block ");
+        let written_keys = if is_block { written_keys(text) } else { Vec::new() };
         let call = BatchCall {
             ticket,
             keys,
             source,
-            needs_locks,
+            only_reads: is_block && written_keys.is_empty(),
+            written_keys,
             began: Hlc(1),
             deadline: self.now().plus_ms(4000),
         };
@@ -185,6 +211,16 @@ impl Gateway {
         self.propose(&key(name), parts.remove(0).commands).unwrap();
     }
 
+    /// The number of the last calls' requests of one kind.
+    pub fn count(&self, verb: &str) -> usize {
+        self.requests
+            .borrow()
+            .iter()
+            .flat_map(|wave| wave.split(", "))
+            .filter(|it| it.starts_with(verb))
+            .count()
+    }
+
     /// Creates a list of the numbers below `length`, all of which are in pages.
     pub fn fill_paged(&self, name: &str, length: usize) {
         self.plain(&format!("RPUSH {name}{}", String::from_iter((0..length).map(|n| format!(" {n}")))));
@@ -220,6 +256,7 @@ impl Gateway {
             owner: 1,
             clock,
             floor: Hlc::default(),
+            gc_generation: anser_model::GcGeneration(self.gc_generation.get()),
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
             value_bytes_max: Some(self.replica_bytes_max.get())
@@ -294,6 +331,10 @@ impl BatchHost for Gateway {
         self.tick.get()
     }
 
+    fn protocol(&self) -> Version {
+        if self.is_upgrading.get() { Version::SIX } else { Version::SEVEN }
+    }
+
     fn environment(&self) -> Environment {
         Environment {
             next_revision: Revision(1),
@@ -341,6 +382,16 @@ impl BatchHost for Gateway {
             self.arrives_during.take();
             assert!(self.add(None, text).is_none());
         }
+        while self.interferences.borrow().first().is_some_and(|(before, _)| *before == names) {
+            let (_, line) = self.interferences.borrow_mut().remove(0);
+            self.plain(line);
+        }
+        if self.collects_before.get() == Some(&names) {
+            self.collects_before.take();
+            self.gc_generation.update(|generation| generation + 1);
+        }
+        self.advance_wall_clocks(self.wave_ms.get());
+        self.tick.update(|tick| tick.plus_ms(self.wave_ms.get()));
         if let Some((delayed, ms)) = self.delays.get().filter(|(name, _)| *name == names) {
             self.delays.take();
             if Duration::from_millis(ms) > timeout {

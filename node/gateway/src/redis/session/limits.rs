@@ -1,7 +1,13 @@
 //! The limits of blocks and scripts. They are no settings, but tests lower them.
 
+use super::Session;
 use anser_model::types::operation::COMMANDS_MAX;
+use anser_proto::Capability;
+use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, KeyLimits};
 use std::time::Duration;
+
+/// A transaction that writes more may outlast the longest lease, which cannot be renewed before protocol 7.
+const UNRENEWED_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionLimits {
@@ -10,6 +16,8 @@ pub(crate) struct SessionLimits {
     pub(crate) queued_max: usize,
     /// Their memory.
     pub(crate) queued_bytes_max: usize,
+    /// A block that writes more runs per key, if it may.
+    pub(crate) block_bytes_max: usize,
     /// More commands on one key are evaluated on a copy.
     pub(crate) request_commands_max: usize,
     /// A longer evaluation must not delay the other calls on its key.
@@ -24,9 +32,27 @@ impl Default for SessionLimits {
             workspace: anser_evaluator::WorkspaceLimits::default(),
             queued_max: 100_000,
             queued_bytes_max: 64 << 20,
+            block_bytes_max: COMMAND_BYTES_MAX,
             request_commands_max: COMMANDS_MAX,
             shared_run_max: Duration::from_millis(20),
             copied_bytes_max: 64 << 10,
         }
+    }
+}
+
+impl Session {
+    /// The limits on the keys that the commands of a transaction name. Those that it locks have a further one.
+    pub(crate) fn key_limits(&self, has_scripts: bool) -> KeyLimits {
+        if has_scripts && self.has_large_transactions() { KeyLimits::USED } else { KeyLimits::PLAIN }
+    }
+
+    /// [`SessionLimits::block_bytes_max`], or less during an upgrade.
+    pub(crate) fn block_bytes_max(&self) -> usize {
+        let bytes_max = self.service.limits.block_bytes_max;
+        if self.has_large_transactions() { bytes_max } else { bytes_max.min(UNRENEWED_BYTES_MAX) }
+    }
+
+    fn has_large_transactions(&self) -> bool {
+        self.store().cluster_version().supports(Capability::LargeTransactions)
     }
 }

@@ -11,7 +11,7 @@ use super::write_order::WriteOrder;
 use crate::cause::Cause;
 use crate::config::Multi;
 use crate::fallbacks::Fallback;
-use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, KEYS_MAX, TransactionLimit, check_keys};
+use anser_proto::consensus::limits::{KEYS_MAX, KeyLimits, TransactionLimit};
 
 /// What is known about a block before it runs.
 #[derive(Clone, Copy, Debug)]
@@ -24,8 +24,12 @@ pub(super) struct Outline {
     pub keys: usize,
     /// Their total length.
     pub key_bytes: usize,
+    /// The limits on those keys in a transaction.
+    pub key_limits: KeyLimits,
     /// The data in its writes.
     pub written_bytes: usize,
+    /// The limit on that data in a transaction.
+    pub written_bytes_max: usize,
     pub has_keyspace_command: bool,
     pub scripts: BlockScripts,
     /// Whether the commands of each key fit one request.
@@ -131,7 +135,9 @@ impl Outline {
             Some(Fallback::ReadGrant)
         } else if self.has_keyspace_command {
             Some(Fallback::Commands)
-        } else if check_keys(self.keys, self.key_bytes).is_err() || self.written_bytes > COMMAND_BYTES_MAX {
+        } else if self.key_limits.check(self.keys, self.key_bytes).is_err()
+            || self.written_bytes > self.written_bytes_max
+        {
             Some(Fallback::Size)
         } else {
             None

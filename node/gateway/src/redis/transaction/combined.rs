@@ -19,7 +19,8 @@ use crate::store::{KeyClaim, StoreError, WriteSet};
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
 use anser_evaluator::{KeyStep, PatternMatches, Workspace};
 use anser_model::Key;
-use anser_proto::consensus::limits::{TransactionLimit, check_keys};
+use anser_model::types::operation::Command;
+use anser_proto::consensus::limits::TransactionLimit;
 use anser_resp::Pattern;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,6 +29,10 @@ use tokio::time::Instant;
 
 /// After its deadline, a batch may need this long to release its keys and to find out why it has failed.
 const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
+/// The further time of an evaluation with scripts: once, for each script, and at most.
+const SCRIPTS_WAIT: Duration = Duration::from_secs(10);
+const WAIT_PER_SCRIPT: Duration = Duration::from_millis(2);
+const SCRIPTS_WAIT_MAX: Duration = Duration::from_secs(40);
 /// Most commands of a call that is [brief](Submission::is_brief).
 const BRIEF_ITEMS_MAX: usize = 32;
 const OVERTAKEN: &str = "another client may have written one of the script's undeclared keys since this connection \
@@ -108,7 +113,8 @@ async fn submit(
     }
     check_named_keys(plan).map_err(Failure::TooLarge)?;
     let deadline = start_by + plan.lock_wait;
-    let needs_locks = needs_locks(plan);
+    let written_keys = certain_writes(plan);
+    let needs_locks = !written_keys.is_empty();
     let submission = Submission {
         caller: session.caller()?,
         ending: session.ending.clone(),
@@ -120,7 +126,8 @@ async fn submit(
         shared_run_max: session.service.limits.shared_run_max,
         keys: plan.declared_keys(),
         source: source(plan),
-        needs_locks,
+        written_keys,
+        only_reads: plan.items.iter().all(only_reads),
         // A repeated call keeps its age, or newer transactions could win against it forever.
         began: plan.overdue_since.unwrap_or_else(|| session.store().stamp()),
         deadline,
@@ -176,7 +183,7 @@ async fn submit(
 fn check_named_keys(plan: &Plan<'_>) -> Result<(), TransactionLimit> {
     let commands = plan.items.iter().filter(|item| !item.is_script());
     let keys: BTreeSet<Key> = commands.flat_map(Item::keys).chain(plan.watched.keys().cloned()).collect();
-    check_keys(keys.len(), keys.iter().map(|key| key.as_bytes().len()).sum())
+    plan.session.key_limits(plan.items.iter().any(Item::is_script)).check_all(&keys)
 }
 
 /// Whether an item is at most one command on one key, or a move between lists.
@@ -197,14 +204,34 @@ fn source(plan: &Plan<'_>) -> Option<Key> {
     }
 }
 
-/// Whether the plan uses several keys, whatever their values are.
-fn needs_locks(plan: &Plan<'_>) -> bool {
-    let is_fixed = |item: &&Item| {
-        matches!(item, Item::Command(..) | Item::Step(KeyStep::Key { .. } | KeyStep::Keys { .. }))
-    };
-    let mut keys = plan.items.iter().filter(is_fixed).flat_map(Item::keys);
-    let first = keys.next();
-    keys.any(|key| Some(key) != first)
+/// The commands of an item, if it runs them all whatever its keys hold.
+fn fixed_commands(item: &Item) -> Option<Vec<(&Key, &Command)>> {
+    match item {
+        Item::Reply(_) => Some(Vec::new()),
+        Item::Command(key, command) | Item::Step(KeyStep::Key { key, command, .. }) => {
+            Some(vec![(key, command)])
+        }
+        Item::Step(KeyStep::Keys { parts, .. }) => {
+            Some(parts.iter().map(|(key, command)| (key, command)).collect())
+        }
+        Item::Step(_) | Item::Script(_) => None,
+    }
+}
+
+/// The keys that a plan tries to write, in order, if it uses several keys whatever their values are.
+fn certain_writes(plan: &Plan<'_>) -> Vec<Key> {
+    let commands = Vec::from_iter(plan.items.iter().filter_map(fixed_commands).flatten());
+    let first = commands.first().map(|(key, _)| *key);
+    if commands.iter().all(|(key, _)| Some(*key) == first) {
+        return Vec::new();
+    }
+    let writes = commands.into_iter().filter(|(_, command)| !command.is_read());
+    BTreeSet::from_iter(writes.map(|(key, _)| key)).into_iter().cloned().collect()
+}
+
+fn only_reads(item: &Item) -> bool {
+    let are_reads = |commands: Vec<(&Key, &Command)>| commands.iter().all(|(_, command)| command.is_read());
+    !item.may_write() || fixed_commands(item).is_some_and(are_reads)
 }
 
 async fn evaluate(
@@ -268,9 +295,21 @@ async fn run(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Verdict, Failure> 
 
 async fn run_items(plan: &Plan<'_>, fork: &mut Workspace) -> Result<Vec<ItemAnswer>, Failure> {
     // The batch may have spent the plan's own time in a wait for locks.
-    let evaluate_by = plan.evaluate_by().max(Instant::now() + LOCK_WAIT);
+    let evaluate_by = plan.evaluate_by().max(Instant::now() + LOCK_WAIT + evaluation_allowance(plan));
     let running = tokio::time::timeout_at(evaluate_by, plan.run(fork));
     running.await.map_err(|_| StoreError::WaitedTooLong)?.map_err(failure_of)
+}
+
+/// The further time for the scripts of a plan. Their own limits count CPU time, of which a busy machine gives
+/// them only a share.
+fn evaluation_allowance(plan: &Plan<'_>) -> Duration {
+    let scripts =
+        u32::try_from(plan.items.iter().filter(|item| item.is_script()).count()).unwrap_or(u32::MAX);
+    if scripts == 0 {
+        Duration::ZERO
+    } else {
+        (SCRIPTS_WAIT + WAIT_PER_SCRIPT * scripts).min(SCRIPTS_WAIT_MAX)
+    }
 }
 
 /// Reads every watched key, even after a change, so that all of them are peeked at together.

@@ -37,6 +37,8 @@ const PATIENCE: Duration = Duration::from_secs(600);
 /// The deadline of one [`Setup::run`]. A panic of the replicas ends only the exchange's task. That task also
 /// times out the requests, so the client would wait forever.
 const RUN_TIME_MAX: Duration = Duration::from_secs(120);
+/// With this limit, two values make a block too large for a transaction.
+const SMALL_BLOCK_BYTES_MAX: usize = 16 << 20;
 
 /// The mode and the limits of a test.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +77,12 @@ impl Setup {
     /// Like [`Setup::real`], with blocks that are atomic across keys only if they need it.
     fn per_key(is_linearizable: bool) -> Setup {
         Setup { multi: Multi::PerKey, ..Setup::real(is_linearizable) }
+    }
+
+    /// Like [`Setup::real`] in a linearizable keyspace, where a block that writes over 16 MiB runs per key.
+    fn with_small_blocks() -> Setup {
+        let real = Setup::real(true);
+        Setup { limits: SessionLimits { block_bytes_max: SMALL_BLOCK_BYTES_MAX, ..real.limits }, ..real }
     }
 
     /// The ring record with the tested keyspace.

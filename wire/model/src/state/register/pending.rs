@@ -11,13 +11,16 @@
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::key::Key;
-use crate::types::operation::{Age, Claim, Entry, Revision, TransactionId, put_value, read_value};
+use crate::types::operation::{
+    Age, Claim, Entry, LEASE_MS_MAX, Revision, TransactionId, put_value, read_value,
+};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// A key with this many records refuses to become a primary.
 pub const RECORDS_MAX: usize = 64;
-/// So does one whose records name keys of this total length, since every proposal stores and sends them.
+/// So does one whose records name keys of this total length, since every proposal stores and sends them. The
+/// largest record does not count, or a single large transaction would stop its queue.
 pub const RECORDS_BYTES_MAX: usize = 1 << 20;
 
 const FLAG_INTENT: u8 = 1;
@@ -68,6 +71,22 @@ pub struct Pending {
     pub records: Vec<CommitRecord>,
 }
 
+impl Intent {
+    /// The rest of the claimed or renewed lease. A lease that begins in the future, or that ends much later
+    /// than any can, comes from a wrong clock and counts as over.
+    pub fn lease_left_ms(&self, now_ms: u64) -> u64 {
+        let left_ms = self.time_ms.saturating_add(self.claim.lease_ms).saturating_sub(now_ms);
+        if now_ms < self.time_ms || left_ms > 2 * LEASE_MS_MAX { 0 } else { left_ms }
+    }
+
+    /// Makes the lease last for at least `lease_ms` from now. The time of the lock stays, since the draft's
+    /// commands run at that time.
+    pub(super) fn renew(&mut self, lease_ms: u64, now_ms: u64) {
+        let renewed_ms = now_ms.saturating_sub(self.time_ms) + lease_ms.min(LEASE_MS_MAX);
+        self.claim.lease_ms = self.claim.lease_ms.max(renewed_ms);
+    }
+}
+
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
         self.intent.is_none() && self.records.is_empty()
@@ -75,8 +94,10 @@ impl Pending {
 
     /// Whether the key may decide a further transaction.
     pub(super) fn has_room_for_record(&self) -> bool {
-        let keys = self.records.iter().flat_map(|record| &record.secondaries);
-        let bytes: usize = keys.map(|key| key.as_bytes().len()).sum();
+        let record_bytes =
+            |record: &CommitRecord| record.secondaries.iter().map(|key| key.as_bytes().len()).sum::<usize>();
+        let sizes = || self.records.iter().map(record_bytes);
+        let bytes = sizes().sum::<usize>() - sizes().max().unwrap_or(0);
         self.records.len() < RECORDS_MAX && bytes < RECORDS_BYTES_MAX
     }
 

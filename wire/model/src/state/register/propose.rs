@@ -15,6 +15,7 @@ mod transaction;
 use super::kept::KeptResult;
 use super::{Backing, Ballot, Proposal, ProposalId, Register, Request};
 use crate::hlc::Hlc;
+use crate::id::GcGeneration;
 use crate::types::operation::{
     Command, Entry, Environment, Kind, Reply, Revision, execute_over, is_all_or_nothing, is_refused,
     run_request,
@@ -34,6 +35,8 @@ pub struct ProposingReplica {
     pub clock: Hlc,
     /// The GC floor: tombstones up to this time may have been collected.
     pub floor: Hlc,
+    /// The generation of tombstone GC.
+    pub gc_generation: GcGeneration,
     /// The greatest timestamp that a request may have.
     pub issued_max: Hlc,
     /// The keyspace's TTL.
@@ -317,13 +320,18 @@ impl Proposal {
 
     fn apply(&mut self, batch: &mut Batch<'_>, request: &Request) -> Vec<Reply> {
         let now_ms = batch.proposer.clock.ms();
-        let replies = match request.commands.as_slice() {
+        let mut replies = match request.commands.as_slice() {
             [Command::Transaction(step), commands @ ..] => self.transact(batch, step, commands),
             [Command::Page(command)] => vec![self.maintain(batch, command)],
             commands => {
                 batch.run(commands, &mut self.entry, &mut self.revision, self.backing.as_deref(), now_ms)
             }
         };
+        if request.is_inspection()
+            && let Some(reply) = replies.first_mut()
+        {
+            *reply = Reply::Inspected(self.inspect(batch.proposer.gc_generation));
+        }
         // Not once per batch, since a busy key has an intent at the end of every batch.
         if !request.is_read() {
             self.freeze_if_due(batch);

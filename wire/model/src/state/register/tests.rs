@@ -22,6 +22,7 @@ fn proposer(owner: u64, now_ms: u64) -> ProposingReplica {
         owner,
         clock,
         floor: Hlc::default(),
+        gc_generation: crate::GcGeneration(0),
         issued_max,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,

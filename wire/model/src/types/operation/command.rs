@@ -19,7 +19,7 @@ pub use key::{Comparison, KeyCommand, Presence};
 pub use list::{End, ListCommand};
 pub use map::MapCommand;
 pub use page::PageCommand;
-pub use piece::{Bookmark, Piece, PieceCommand, Summary};
+pub use piece::{Bookmark, Inspection, Piece, PieceCommand, Summary};
 pub use properties::{CommandFeature, ReplySize};
 pub use set::SetCommand;
 pub use sorted_set::{Bound, MemberRange, SortedSetCommand};
@@ -28,7 +28,9 @@ pub use stream::{
     STREAM_STEP_BYTES_MAX, StreamCommand, StreamTrim, TrimThreshold,
 };
 pub use string::{BitRange, StringCommand};
-pub use transaction::{Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, TransactionCommand, TransactionId};
+pub use transaction::{
+    Age, Claim, LEASE_MS_FIRST, LEASE_MS_MAX, RENEWED_LEASE_MS_MIN, TransactionCommand, TransactionId,
+};
 
 use super::{Command, ELEMENT_OVERHEAD_BYTES};
 use alloc::boxed::Box;

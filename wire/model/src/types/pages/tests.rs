@@ -39,6 +39,7 @@ impl Store {
             owner: 1,
             clock: Hlc::from_ms(NOW_MS),
             floor: Hlc::default(),
+            gc_generation: crate::GcGeneration(0),
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,

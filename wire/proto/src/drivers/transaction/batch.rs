@@ -2,6 +2,7 @@
 //!
 //! Invariant: a key has at most one request in flight, so its commands run in order.
 
+use super::WAVE_BYTES_MAX;
 use super::step::Part;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
@@ -49,13 +50,18 @@ impl StagingBatch {
         self.unsent.is_empty()
     }
 
-    /// The next request of each of the least `width` keys.
+    /// The next request of each of the least `width` keys, as far as they fit one wave.
     pub fn next_parts(&mut self, width: usize, bytes_max: usize) -> Vec<Part> {
         let mut parts = Vec::new();
+        let mut wave_bytes = 0;
         for (key, queue) in self.unsent.iter_mut().take(width) {
+            if wave_bytes >= WAVE_BYTES_MAX {
+                break;
+            }
             let count = fitting(queue.iter().map(|(_, command)| command), bytes_max);
             let (positions, commands): (Vec<_>, Vec<_>) = queue.drain(..count).unzip();
             self.awaited.extend(positions);
+            wave_bytes += commands.iter().map(Command::payload_bytes).sum::<usize>();
             parts.push(Part { key: key.clone(), commands });
         }
         self.unsent.retain(|_, queue| !queue.is_empty());

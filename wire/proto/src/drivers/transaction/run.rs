@@ -1,6 +1,6 @@
 //! The footprint of one run of a transaction: its keys, and the size of its commands and replies.
 
-use crate::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit, check_keys};
+use crate::consensus::limits::{COMMAND_BYTES_MAX, KeyLimits, TransactionLimit};
 use alloc::collections::BTreeSet;
 use anser_model::Key;
 use anser_model::types::operation::Command;
@@ -50,14 +50,18 @@ impl TransactionRun {
     }
 
     /// Returns the number of keys that the run has with some further distinct ones, unless it is too large.
-    pub fn check<'a>(&self, keys: impl Iterator<Item = &'a Key>) -> Result<usize, TransactionLimit> {
+    pub fn check<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Key>,
+        limits: KeyLimits,
+    ) -> Result<usize, TransactionLimit> {
         let mut count = self.secondaries.len() + usize::from(self.primary.is_some());
         let mut bytes = self.key_bytes;
         for key in keys.filter(|key| !self.has(key)) {
             count += 1;
             bytes += key.as_bytes().len();
         }
-        check_keys(count, bytes)?;
+        limits.check(count, bytes)?;
         if self.command_bytes > COMMAND_BYTES_MAX { Err(TransactionLimit::CommandBytes) } else { Ok(count) }
     }
 }

@@ -186,3 +186,26 @@ fn replacements_go_in_waves_with_a_longer_lease_and_compare_only_their_first_gue
         assert_eq!(serve(&mut driver).1, Step::Staged(vec![Reply::Done; 300]));
     }
 }
+
+#[test]
+fn step_takes_no_further_request_once_it_has_8_mib() {
+    let mut driver = driver();
+    driver.stage(on("a b c d e f", put(3 << 20)));
+    assert_eq!(serve(&mut driver).0, "a bcd ef");
+    let replacement =
+        |(key, write)| DraftReplacement { key, guess: ImageDigest([1; 16]), writes: vec![write] };
+    driver.replace(on("g h i", put(5 << 20)).into_iter().map(replacement).collect());
+    assert_eq!(serve(&mut driver).0, "gh i");
+}
+
+#[test]
+fn run_with_scripts_locks_32_768_keys() {
+    for (count, ending) in
+        [(32_768, RunEnding::Committed), (32_769, RunEnding::TooLarge(TransactionLimit::Keys(32_768)))]
+    {
+        let mut driver = driver();
+        driver.set_key_limits(KeyLimits::SCRIPT);
+        driver.commit(on(&keys(count, 1), WRITE));
+        assert_eq!(serve(&mut driver).1, Step::Ended(ending));
+    }
+}

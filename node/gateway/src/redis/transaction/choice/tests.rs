@@ -7,6 +7,7 @@ use super::WriteOrder::{Concurrent, QueuesLast};
 use super::*;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
+use anser_proto::consensus::limits::COMMAND_BYTES_MAX;
 
 /// Small commands on two keys of a linearizable keyspace, with the default settings.
 const PLAIN: Outline = Outline {
@@ -15,7 +16,9 @@ const PLAIN: Outline = Outline {
     requires_transaction: false,
     keys: 2,
     key_bytes: 2,
+    key_limits: KeyLimits::PLAIN,
     written_bytes: 2,
+    written_bytes_max: COMMAND_BYTES_MAX,
     has_keyspace_command: false,
     scripts: BlockScripts::None,
     fits_requests: true,
@@ -57,6 +60,10 @@ fn first_choice_follows_from_the_outline() {
         (Outline { keys: 1, scripts: OnFirstKey, ..READER }, OnePlan),
         (Outline { keys: 2, scripts: OnFirstKey, ..PLAIN }, TryTransaction),
         (Outline { keys: 1, scripts: Elsewhere, ..PLAIN }, TryTransaction),
+        (
+            Outline { keys: KEYS_MAX + 1, key_limits: KeyLimits::USED, scripts: Elsewhere, ..PLAIN },
+            TryTransaction,
+        ),
         (Outline { keys: 1, scripts: Elsewhere, ..PER_KEY }, lockable(None, Concurrent)),
         (Outline { keys: 1, scripts: OnFirstKey, ..STAGED }, unlockable(None, Concurrent)),
         // The reasons to fall back, in their order of precedence.

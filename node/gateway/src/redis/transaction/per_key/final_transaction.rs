@@ -11,7 +11,7 @@ use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use crate::redis::transaction::{pace, patience};
-use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, check_keys};
+use anser_proto::consensus::limits::KeyLimits;
 use tokio::time::Instant;
 
 /// A lock replicates its key's value. With many more keys, the transaction could hold a busy queue for so
@@ -20,12 +20,12 @@ const KEYS_MAX: usize = 512;
 
 /// Whether nothing that is known before a request rules out a transaction of these shares. Scripts do, since
 /// a transaction evaluates all of them several times within its timeout.
-pub(super) fn may_fit(shares: &[Pending<'_>]) -> bool {
+pub(super) fn may_fit(session: &Session, shares: &[Pending<'_>]) -> bool {
     let keys = shares.iter().filter_map(|(share, _)| share.key.as_ref());
     !items(shares).any(Item::is_script)
         && shares.len() <= KEYS_MAX
-        && check_keys(shares.len(), keys.map(|key| key.as_bytes().len()).sum()).is_ok()
-        && written_bytes(shares) <= COMMAND_BYTES_MAX
+        && KeyLimits::PLAIN.check_all(keys).is_ok()
+        && written_bytes(shares) <= session.block_bytes_max()
 }
 
 fn items<'a>(shares: &'a [Pending<'_>]) -> impl Iterator<Item = &'a Item> {

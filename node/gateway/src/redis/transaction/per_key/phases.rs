@@ -170,7 +170,7 @@ impl<'a> Phases<'a> {
         let is_due = |phase| phase >= first;
         let mut due = Vec::from_iter(pending(self.shares, &self.phases, &mut self.answers, is_due));
         // The whole block is known not to fit.
-        if due.len() == self.shares.shares.len() || !final_transaction::may_fit(&due) {
+        if due.len() == self.shares.shares.len() || !final_transaction::may_fit(session, &due) {
             return ControlFlow::Continue(None);
         }
         let start_by = self.deadline.start_by();

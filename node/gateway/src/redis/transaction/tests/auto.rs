@@ -1,7 +1,8 @@
 //! Which blocks are transactions with `multi = "auto"`, and which run per key.
 
-use super::{Client, Request, Setup, is_error, request};
+use super::{Client, Request, Setup, eval, is_error, request};
 use anser_model::types::operation::{COMMANDS_MAX, TransactionCommand};
+use anser_proto::Version;
 use anser_proto::client::ClientRequest;
 use anser_resp::Frame;
 
@@ -32,7 +33,7 @@ fn block_on_several_keys_is_a_transaction_by_default() {
         for (lines, expected) in [
             (&["HSET job state queued", "PUBLISH news job", "RPUSH queue job"][..], true),
             (&["MSET a 1 b 2"], true),
-            (&["GET a", "GET b"], true),
+            (&["GET a", "SET b 3"], true),
             (&["INCR a", "EXPIRE a 100", "PUBLISH news a"], false),
             (&["PING"], false),
         ] {
@@ -56,12 +57,32 @@ fn block_with_too_many_keys_for_a_transaction_runs_per_key() {
 }
 
 #[test]
-fn block_that_writes_too_much_for_a_transaction_locks_nothing() {
+fn block_that_only_reads_takes_no_lock() {
     Setup::real(true).run(async |client| {
-        let value = "x".repeat(9 << 20);
-        let reply = client.exec(["a", "b"].map(|key| request(&format!("SET {key} {value}")))).await;
-        assert_eq!(reply, Frame::Array(vec![Frame::OK; 2]));
+        client.run("MSET a 1 b 2").await;
+        let reply = client.exec(["GET a", "GET b", "GET absent"].map(request)).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::bulk("1"), Frame::bulk("2"), Frame::Null]));
         assert!(steps(client).is_empty());
+    });
+}
+
+#[test]
+fn block_of_60_mib_is_a_transaction_once_all_members_can_renew_leases() {
+    for (version, expected) in [(Version::SEVEN, true), (Version::SIX, false)] {
+        Setup::real(true).run(async |client| {
+            client.fake.cluster_version.set(version);
+            let value = "x".repeat(15 << 20);
+            let block = ["a", "b", "c", "d"].map(|key| request(&format!("SET {key} {value}")));
+            assert_eq!(is_transaction(client, block).await, expected);
+        });
+    }
+}
+
+#[test]
+fn block_with_scripts_is_a_transaction_beyond_the_keys_of_a_plain_one() {
+    Setup::real(true).run(async |client| {
+        let script = eval("return redis.call('INCR', KEYS[1])", "1 scripted");
+        assert!(is_transaction(client, increments(4097).chain([script])).await);
     });
 }
 

@@ -162,6 +162,7 @@ impl Replicas {
             owner: 1,
             clock: Hlc::from_ms(self.setup.replica_ms),
             floor: Hlc::default(),
+            gc_generation: anser_model::GcGeneration(0),
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
             value_bytes_max: self.setup.value_bytes_max,

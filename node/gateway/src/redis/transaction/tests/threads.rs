@@ -1,7 +1,7 @@
 //! Clients of different request threads share the node's queues and scripts.
 
 use super::replicas::{Replicas, executed};
-use super::{Client, RUN_TIME_MAX, Setup, eval, is_error, request};
+use super::{Client, RUN_TIME_MAX, SMALL_BLOCK_BYTES_MAX, Setup, eval, is_error, request};
 use crate::config::Config;
 use crate::redis::blocked::Blocked;
 use crate::redis::connection::RedisConnection;
@@ -65,8 +65,11 @@ pub(super) fn run_with_service(
         record.linearizable.insert(KeyspaceId(1));
         fake.join(record);
         let shared = SharedService::new(store.config());
-        let services =
-            [store.clone(), fake.second_store()].map(|store| Rc::new(shared.clone().with_store(store)));
+        let services = [store.clone(), fake.second_store()].map(|store| {
+            let mut service = shared.clone().with_store(store);
+            service.limits.block_bytes_max = SMALL_BLOCK_BYTES_MAX;
+            Rc::new(service)
+        });
         let clients = [0, 1, 0, 1].map(|thread| {
             let service = &services[thread];
             let client = service.clients.add(store.config().reported_address());

@@ -76,7 +76,7 @@ fn written_keys(client: &Client<'_>) -> Vec<String> {
 
 #[test]
 fn large_block_writes_its_queues_last() {
-    Setup::real(true).run(async |client| {
+    Setup::with_small_blocks().run(async |client| {
         let mut block = large_block(request("HSET c state queued"));
         block.insert(0, eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
         let reply = client.exec(block).await;
@@ -87,7 +87,7 @@ fn large_block_writes_its_queues_last() {
 
 #[test]
 fn removals_without_a_final_transaction_precede_the_pushes() {
-    Setup::real(true).run(async |client| {
+    Setup::with_small_blocks().run(async |client| {
         let mut block = large_block(eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
         block.splice(..0, ["LTRIM started 1 -1", "DEL result"].map(request));
         block.extend(["DEL lease", "ZREM scheduled a", "EXPIRE job 60"].map(request));
@@ -348,7 +348,7 @@ fn block_never_removes_a_job_without_its_push_in_an_outage() {
 
 #[test]
 fn key_that_loses_and_gains_data_follows_the_other_jobs_and_precedes_the_other_queues() {
-    Setup::real(true).run(async |client| {
+    Setup::with_small_blocks().run(async |client| {
         client.run("HSET hash job payload").await;
         let mut block = large_block(request("SET c queued"));
         block.splice(..0, ["HSET hash moved 1", "RPUSH rotated next"].map(request));
@@ -413,7 +413,7 @@ fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_ref
 
 #[test]
 fn large_block_notices_that_its_watched_key_was_deleted() {
-    Setup::real(true).run(async |client| {
+    Setup::with_small_blocks().run(async |client| {
         for line in ["SET key old", "WATCH key", "DEL key"] {
             client.run(line).await;
         }

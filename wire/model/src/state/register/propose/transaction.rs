@@ -9,7 +9,9 @@
 use super::{Batch, Request};
 use crate::key::Key;
 use crate::state::register::{Backing, CommitRecord, Draft, Intent, Pending, Proposal};
-use crate::types::operation::{Claim, Command, Image, ImageDigest, Reply, TransactionCommand, TransactionId};
+use crate::types::operation::{
+    Claim, Command, Image, ImageDigest, PieceCommand, Reply, TransactionCommand, TransactionId,
+};
 use crate::types::pages::Pages;
 use alloc::boxed::Box;
 use alloc::vec;
@@ -43,8 +45,20 @@ impl Request {
     pub fn waits_for(&self, holder: TransactionId) -> bool {
         // Plain reads wait too, since the holder may already have committed at its primary. A later step of
         // another transaction does not wait: that transaction no longer holds the key.
-        let is_ordinary = !self.is_under_lock() && !self.is_maintenance();
+        let is_ordinary = !self.is_under_lock() && !self.is_maintenance() && !self.reports_intent();
         is_ordinary || self.new_claim().is_some_and(|claim| claim.id != holder)
+    }
+
+    /// Whether the request begins with an [inspection](PieceCommand::Inspect).
+    #[inline]
+    pub fn is_inspection(&self) -> bool {
+        matches!(self.commands.first(), Some(Command::Piece(PieceCommand::Inspect { .. })))
+    }
+
+    /// Whether the request is a read that reports an intent, instead of waiting for it.
+    fn reports_intent(&self) -> bool {
+        matches!(self.commands.first(), Some(Command::Piece(PieceCommand::Inspect { waits: false })))
+            && self.is_read()
     }
 
     /// Whether the request ends the intent of the transaction `holder`.
@@ -59,12 +73,11 @@ impl Request {
         (self.is_under_lock() && self.new_claim().is_none()) || self.is_maintenance()
     }
 
-    /// Whether the request is a `Release` or a `Forget`, maintains pages, or only confirms replies. These are
-    /// idempotent, so they are not recorded and need no ID or timestamp. A wrong clock thus cannot keep a key
-    /// locked.
+    /// Whether the request ends a transaction or renews its lease, maintains pages, or only confirms replies.
+    /// These may run twice, so they are not recorded and need no ID or timestamp. A wrong clock thus cannot
+    /// keep a key locked.
     pub fn is_cleanup(&self) -> bool {
-        use TransactionCommand::{Forget, Release};
-        matches!(self.transaction(), Some(Release { .. } | Forget { .. })) || self.is_maintenance()
+        self.transaction().is_some_and(TransactionCommand::is_repeatable) || self.is_maintenance()
     }
 
     /// Whether the request leaves the key's value and its transactions alone.
@@ -119,12 +132,14 @@ impl Proposal {
             }
             TransactionCommand::Apply { guess } => self.apply_on_guess(batch, *guess, commands),
             TransactionCommand::Commit { id, secondaries } => self.commit(batch, *id, secondaries, commands),
-            TransactionCommand::Release { id, commits } => {
-                // On a primary, one atomic step both aborts an undecided run and reports the outcome. Either
-                // the commit came first and left its record, or it will find no intent.
-                self.unlock(*id, *commits);
-                let has_record = self.records().iter().any(|record| record.id == *id);
-                skipping(if has_record { Reply::Committed } else { Reply::Done }, commands)
+            TransactionCommand::Release { id, commits } => skipping(self.release(*id, *commits), commands),
+            TransactionCommand::Renew { id, lease_ms } => {
+                let renewed = self.intent_of(*id).map(|intent| intent.renew(*lease_ms, now_ms));
+                skipping(renewed.map_or(Reply::Aborted, |()| Reply::Done), commands)
+            }
+            TransactionCommand::Expire { id } => {
+                let is_alive = self.intent_of(*id).is_some_and(|intent| intent.lease_left_ms(now_ms) > 0);
+                skipping(if is_alive { Reply::Skipped } else { self.release(*id, false) }, commands)
             }
             TransactionCommand::Forget { id } => {
                 if let Some(pending) = &mut self.pending {
@@ -290,6 +305,14 @@ impl Proposal {
             self.pending.get_or_insert_default().records.push(record);
         }
         [Reply::Committed].into_iter().chain(staged.into_iter().skip(1)).collect()
+    }
+
+    /// On a primary, one atomic step both aborts an undecided run and reports the outcome. Either the commit
+    /// came first and left its record, or it will find no intent.
+    fn release(&mut self, id: TransactionId, commits: bool) -> Reply {
+        self.unlock(id, commits);
+        let has_record = self.records().iter().any(|record| record.id == id);
+        if has_record { Reply::Committed } else { Reply::Done }
     }
 
     fn unlock(&mut self, id: TransactionId, installs: bool) {

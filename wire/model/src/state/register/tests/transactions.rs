@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::Key;
-use crate::types::operation::{Age, Claim, Image, ImageDigest, Rejection, TransactionCommand, TransactionId};
+use crate::types::operation::{
+    Age, Claim, Image, ImageDigest, Inspection, PieceCommand, Rejection, TransactionCommand, TransactionId,
+};
 
 /// A register with a clock, and a client that numbers its requests.
 #[derive(Default)]
@@ -250,7 +252,81 @@ fn apply_needs_the_right_guess_and_no_intent() {
 fn key_with_large_records_can_only_be_a_secondary() {
     let mut key = Subject::default();
     let secondaries = vec![Key::new(vec![b'k'; 1024]).unwrap(); RECORDS_BYTES_MAX / 1024];
-    key.run(&[lock(1)]);
-    key.run(&[TransactionCommand::Commit { id: id(1), secondaries }.into()]);
-    assert_eq!(key.run(&[lock(2)]), [Reply::Aborted]);
+    for number in [1, 2] {
+        assert_eq!(key.run(&[lock(number)]), [Reply::Done]);
+        key.run(&[TransactionCommand::Commit { id: id(number), secondaries: secondaries.clone() }.into()]);
+    }
+    assert_eq!(key.run(&[lock(3)]), [Reply::Aborted]);
+}
+
+#[test]
+fn inspection_differs_after_every_change_even_if_the_key_is_absent_again() {
+    let mut subject = Subject::default();
+    let inspect =
+        |subject: &mut Subject| subject.run(&[Command::Piece(PieceCommand::Inspect { waits: false })]);
+    let mut seen = vec![inspect(&mut subject)];
+    let delete = Command::Delete { condition: Condition::None };
+    for command in [INCREMENT, delete, put(Expiry::AfterMs(500), Condition::None)] {
+        assert_eq!(seen.last(), Some(&inspect(&mut subject)));
+        subject.run(&[command]);
+        let found = inspect(&mut subject);
+        assert!(!seen.contains(&found), "{found:?}");
+        seen.push(found);
+    }
+    subject.elapsed_ms = 500;
+    assert!(!seen.contains(&inspect(&mut subject)), "the value has expired");
+    let [before, after] =
+        [1, 2].map(|generation| Register::default().inspect(crate::GcGeneration(generation)));
+    assert_ne!(before, after, "a tombstone may have been collected");
+}
+
+#[test]
+fn inspection_reports_an_intent_or_waits_for_it() {
+    let mut subject = Subject::default();
+    subject.run(&[lock(1)]);
+    let inspect = |waits| Command::Piece(PieceCommand::Inspect { waits });
+    assert_eq!(subject.run(&[inspect(false)]), [Reply::Inspected(Inspection::Locked)]);
+    assert_eq!(subject.run(&[inspect(true)]), []);
+    assert_eq!(subject.run(&[inspect(false), INCREMENT]), [], "a write never passes the intent");
+}
+
+#[test]
+fn expiry_aborts_a_transaction_only_after_its_renewed_lease() {
+    let mut subject = Subject::default();
+    let renew = [TransactionCommand::Renew { id: id(1), lease_ms: u64::MAX }.into()];
+    let expire = [TransactionCommand::Expire { id: id(1) }.into()];
+    subject.run(&[lock(1)]);
+    for elapsed_ms in [4000, 8000, 12_000] {
+        subject.elapsed_ms = elapsed_ms;
+        assert_eq!(subject.run(&renew), [Reply::Done]);
+        assert_eq!(subject.run(&expire), [Reply::Skipped]);
+    }
+    subject.elapsed_ms = 16_999;
+    assert_eq!(subject.run(&expire), [Reply::Skipped]);
+    subject.elapsed_ms = 17_000;
+    assert_eq!(subject.run(&expire), [Reply::Done]);
+    assert_eq!(subject.run(&renew), [Reply::Aborted]);
+    assert_eq!(subject.run(&[commit(1)]), [Reply::Aborted]);
+}
+
+#[test]
+fn expiry_reports_a_commit() {
+    let mut subject = Subject::default();
+    subject.run(&[lock(1)]);
+    subject.run(&[commit(1)]);
+    assert_eq!(subject.run(&[TransactionCommand::Expire { id: id(1) }.into()]), [Reply::Committed]);
+}
+
+#[test]
+fn inspections_and_renewals_have_golden_bytes() {
+    fn hex(value: &impl serde::Serialize) -> String {
+        postcard::to_allocvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+    let steps =
+        [TransactionCommand::Renew { id: id(1), lease_ms: 1000 }, TransactionCommand::Expire { id: id(2) }];
+    assert_eq!(hex(&steps), "0601010101010101010101010101010101e8070702020202020202020202020202020202");
+    assert_eq!(hex(&PieceCommand::Inspect { waits: true }), "0601");
+    let absent = Inspection::Absent { revision: Revision(2), gc_generation: crate::GcGeneration(3) };
+    let replies = [Inspection::Present(Revision(1)), absent, Inspection::Locked].map(Reply::Inspected);
+    assert_eq!(hex(&replies), "1c00011c0102031c02");
 }

@@ -38,6 +38,8 @@ pub(super) fn apply(command: &PieceCommand, source: EvaluatedKey<'_>, environmen
         }
         // A coordinator answers these itself, and only as the sole command of a request.
         (PieceCommand::Peek | PieceCommand::Load(_), ..) => unchanged(Reply::Skipped),
+        // Its reply needs the whole register, whose holder fills it in.
+        (PieceCommand::Inspect { .. }, ..) => unchanged(Reply::Skipped),
         (PieceCommand::Read(_), None, _) => unchanged(Reply::Nil),
         (PieceCommand::Read(bookmark), Some(entry), Some(view)) => read(entry, view, bookmark.as_ref()),
         (PieceCommand::Read(bookmark), Some(entry), None) => {

@@ -1,6 +1,7 @@
 //! The commands that read a collection in pieces, and their replies.
 
 use super::{End, KeyCommand, MapCommand, MemberRange, SetCommand, SortedSetCommand};
+use crate::id::GcGeneration;
 use crate::types::operation::{Collection, Command, Entry, Kind, Revision, Value};
 use crate::types::pages::PageRef;
 use alloc::format;
@@ -36,6 +37,33 @@ pub enum PieceCommand {
     /// Loads at most [one step](crate::types::pages::one_step) of the key's pages. Only a node's own gateway
     /// sends it. Reply: `Pages`, or `Nil` if one of them has been deleted.
     Load(Vec<PageRef>),
+    /// Reads the state by which a transaction validates a key that it does not lock. It must be the first
+    /// command of a request that only reads. Only a node's own gateway sends it. Reply: `Inspected`.
+    Inspect {
+        /// Whether the request waits for an intent, like any other read. A transaction that holds a lock must
+        /// not wait, since that could deadlock.
+        waits: bool,
+    },
+}
+
+/// The state of a key at an [inspection](PieceCommand::Inspect).
+///
+/// Invariant (I-339): if two inspections find the same state, and that is not `Locked`, then the key has not
+/// changed between them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Inspection {
+    /// The key has a value with this revision.
+    Present(Revision),
+    /// The key has no value.
+    Absent {
+        /// The revision of its tombstone; 0 without one.
+        revision: Revision,
+        /// The generation of tombstone GC. A value may have been written, deleted and collected between two
+        /// inspections, but not within one generation.
+        gc_generation: GcGeneration,
+    },
+    /// A transaction holds the key, and may have committed a change of it.
+    Locked,
 }
 
 /// The part of a collection that is still to be read. It stays valid while the collection changes.
@@ -105,9 +133,12 @@ impl PieceCommand {
     /// pieces, and always in an available keyspace.
     pub fn unpaged(&self) -> Command {
         match self {
-            Self::ReadUpTo(_) | Self::Read(_) | Self::Image | Self::Peek | Self::Load(_) => {
-                Command::Key(KeyCommand::Read)
-            }
+            Self::ReadUpTo(_)
+            | Self::Read(_)
+            | Self::Image
+            | Self::Peek
+            | Self::Load(_)
+            | Self::Inspect { .. } => Command::Key(KeyCommand::Read),
             Self::Scan { kind: Kind::Set, .. } => Command::Set(SetCommand::Members),
             Self::Scan { kind: Kind::SortedSet, .. } => {
                 let range = MemberRange::Ranks(0, -1);
@@ -121,7 +152,12 @@ impl PieceCommand {
         match self {
             Self::Read(Some(bookmark)) => bookmark.after.len() + bookmark.through.len(),
             Self::Load(pages) => size_of_val(pages.as_slice()),
-            Self::ReadUpTo(_) | Self::Scan { .. } | Self::Read(None) | Self::Image | Self::Peek => 0,
+            Self::ReadUpTo(_)
+            | Self::Scan { .. }
+            | Self::Read(None)
+            | Self::Image
+            | Self::Peek
+            | Self::Inspect { .. } => 0,
         }
     }
 }

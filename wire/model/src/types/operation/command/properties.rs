@@ -120,6 +120,8 @@ pub enum CommandFeature {
     Base,
     /// The type of streams, which only linearizable keyspaces have.
     Streams,
+    /// The inspections and renewed leases of a gateway's batches.
+    Batches,
 }
 
 impl Command {
@@ -212,9 +214,16 @@ impl Command {
         matches!(input, Input::Register | Input::Replica) || feature == CommandFeature::Streams
     }
 
-    /// Whether the command reads a single replica, and so may not come from a client.
+    /// Whether the command reads a single replica.
     pub fn is_peek(&self) -> bool {
         table::properties(self).input == Input::Replica
+    }
+
+    /// Whether the command may not come from a client. The reply to a peek may be a value that is never
+    /// committed. The others could reach a node that cannot decode them, or keep a key locked.
+    pub fn is_internal(&self) -> bool {
+        let Properties { input, feature, .. } = table::properties(self);
+        input == Input::Replica || feature == CommandFeature::Batches
     }
 
     /// Whether the reply depends on [`Entry::revision`](crate::types::operation::Entry::revision).

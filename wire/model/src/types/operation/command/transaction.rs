@@ -1,6 +1,6 @@
 //! The commands with which a transaction locks, changes and releases a key of a linearizable keyspace.
 //!
-//! Each is the first command of its request. `Release` and `Forget` are the only one.
+//! Each is the first command of its request. `Release`, `Forget`, `Renew` and `Expire` are the only one.
 
 use crate::hlc::Hlc;
 use crate::id::RequestId;
@@ -12,8 +12,10 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 /// The lease of a transaction's first run. It doubles with each restart.
 pub const LEASE_MS_FIRST: u64 = 250;
-/// The longest time for which an intent makes other requests wait before they resolve it.
+/// The longest time for which an intent makes other requests wait, unless its transaction renews the lease.
 pub const LEASE_MS_MAX: u64 = 5_000;
+/// A shorter lease is never renewed, since that would add rounds to small transactions on slow links.
+pub const RENEWED_LEASE_MS_MIN: u64 = 1_000;
 
 /// Identifies one run of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -96,9 +98,27 @@ pub enum TransactionCommand {
         /// The content that the commands rely on.
         guess: ImageDigest,
     },
+    /// Prolongs the lease of the primary's intent. Reply: `Done`, or `Aborted` if the intent is gone.
+    Renew {
+        /// The transaction.
+        id: TransactionId,
+        /// The time from now for which the lease lasts, up to [`LEASE_MS_MAX`].
+        lease_ms: u64,
+    },
+    /// Like a `Release` that discards the primary's intent, unless its lease still lasts. The reply is then
+    /// `Skipped`.
+    Expire {
+        /// The transaction.
+        id: TransactionId,
+    },
 }
 
 impl TransactionCommand {
+    /// Whether the step may run twice. It must then be the only command of its request.
+    pub fn is_repeatable(&self) -> bool {
+        matches!(self, Self::Release { .. } | Self::Forget { .. } | Self::Renew { .. } | Self::Expire { .. })
+    }
+
     /// The total length of the keys that the command names.
     pub fn payload_bytes(&self) -> usize {
         match self {
@@ -106,7 +126,11 @@ impl TransactionCommand {
                 claim.primary.as_ref().map_or(0, |key| key.as_bytes().len())
             }
             Self::Commit { secondaries, .. } => secondaries.iter().map(|key| key.as_bytes().len()).sum(),
-            Self::Release { .. } | Self::Forget { .. } | Self::Apply { .. } => 0,
+            Self::Release { .. }
+            | Self::Forget { .. }
+            | Self::Apply { .. }
+            | Self::Renew { .. }
+            | Self::Expire { .. } => 0,
         }
     }
 }

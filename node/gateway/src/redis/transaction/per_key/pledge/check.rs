@@ -21,7 +21,7 @@ use anser_model::types::operation::{
     Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Rejection, Reply, ReplySize, SetCommand,
     SortedSetCommand, StringCommand,
 };
-use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
+use anser_proto::consensus::limits::TransactionLimit;
 use anser_proto::drivers::transaction::fitting;
 use futures_util::future::join_all;
 use std::collections::VecDeque;
@@ -159,7 +159,7 @@ async fn check(session: &Session, key: &Key, share: &Share, start_by: Instant) -
     }
     let Evaluation { answers, changes } = rehearse(&mut plan).await?;
     let writes: Vec<Command> = changes.writes.into_iter().map(|(_, write)| write).collect();
-    if writes.iter().map(Command::payload_bytes).sum::<usize>() > COMMAND_BYTES_MAX {
+    if writes.iter().map(Command::payload_bytes).sum::<usize>() > session.block_bytes_max() {
         return Err(Failure::TooLarge(TransactionLimit::CommandBytes));
     }
     // A script may only remove data, and so be the means to free disk space. A trial needs some.

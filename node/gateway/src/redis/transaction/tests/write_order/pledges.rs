@@ -44,7 +44,7 @@ fn removal_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_value() 
         (1, ["LINDEX list 1", "LINDEX list 1", "LINDEX list 1", "RPUSH list a"].map(request).into()),
     ];
     for (case, (items, addition)) in additions.into_iter().enumerate() {
-        Setup::real(true).run(async |client| {
+        Setup::with_small_blocks().run(async |client| {
             client.run("RPUSH source a").await;
             fill_list(client, items, 9 << 20).await;
             let block = [request("DEL source")].into_iter().chain(addition).chain(padding());

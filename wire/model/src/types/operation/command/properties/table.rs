@@ -3,7 +3,7 @@
 //! Invariant: each variant has a row, and each row has every column. No arm is a wildcard, so a new command
 //! does not compile until its properties are decided. The columns are described at their types.
 
-use super::CommandFeature::{self, Base, Streams};
+use super::CommandFeature::{self, Base, Batches, Streams};
 use super::Concurrency::{self, Conditional, Merged};
 use super::Cost::{self, Cheap, Costly};
 use super::Effect::{self, Creates, Guards, Reads, Removes, Stores};
@@ -249,6 +249,7 @@ fn piece(command: &PieceCommand) -> Properties {
         Image => row(Reads, Merged, Register, Collection, Nothing, Costly, Verbatim, Base),
         Peek => row(Reads, Merged, Replica, Collection, Nothing, Costly, Verbatim, Base),
         Load(_) => row(Reads, Merged, Replica, Collection, Nothing, Costly, Verbatim, Base),
+        Inspect { .. } => row(Reads, Merged, Register, Small, Nothing, Cheap, Verbatim, Batches),
     }
 }
 
@@ -258,6 +259,9 @@ fn transaction(command: &TransactionCommand) -> Properties {
     match command {
         Stage { .. } | Commit { .. } | Release { .. } | Forget { .. } | Replace { .. } | Apply { .. } => {
             row(Removes, Conditional, Register, Small, Nothing, Cheap, Verbatim, Base)
+        }
+        Renew { .. } | Expire { .. } => {
+            row(Removes, Conditional, Register, Small, Nothing, Cheap, Verbatim, Batches)
         }
     }
 }

@@ -1,0 +1,72 @@
+//! The limits, the leases and the deadlines of large batches.
+
+use super::{CONFIRMED, CallFailure, CallOutcome, Frame, Gateway, integers};
+use anser_proto::consensus::limits::TransactionLimit;
+
+/// A command on `count` keys, each of which `suffix` follows.
+fn on_keys(command: &str, count: usize, suffix: &str) -> String {
+    format!("{command}{}", String::from_iter((0..count).map(|number| format!(" k{number}{suffix}"))))
+}
+
+#[test]
+fn call_beyond_the_keys_that_it_may_write_is_refused_before_it_locks_them() {
+    for (is_upgrading, limit) in [(false, 32_768), (true, 4096)] {
+        let gateway = Gateway::default();
+        gateway.is_upgrading.set(is_upgrading);
+        gateway.run_declaring("k0", &[&on_keys("MSET", limit + 1, " v")]);
+        assert_eq!(
+            gateway.outcomes(),
+            [CallOutcome::Failed(CallFailure::TooLarge(TransactionLimit::Keys(limit)))]
+        );
+        assert_eq!(gateway.count("replace") + gateway.count("inspect"), 0);
+    }
+}
+
+#[test]
+fn absent_keys_count_towards_no_limit_on_locks() {
+    let gateway = Gateway::default();
+    gateway.plain("SET k7 job");
+    gateway.run_declaring("a", &[&format!("INCR a; {}", on_keys("DEL", 33_000, ""))]);
+    assert_eq!(gateway.replies(), integers([1]));
+    assert_eq!(gateway.count("replace"), 1);
+}
+
+#[test]
+fn call_with_many_keys_shares_no_batch() {
+    let gateway = Gateway::default();
+    gateway.run_declaring("k0", &[&on_keys("MSET", 4097, " v"), "MSET k0 v other v"]);
+    assert_eq!(gateway.outcomes(), [CONFIRMED, CONFIRMED]);
+    assert_eq!(gateway.count("commit"), 2);
+}
+
+#[test]
+fn large_batch_outlasts_its_deadline_and_renews_its_lease_while_it_advances() {
+    let gateway = Gateway::default();
+    gateway.wave_ms.set(200);
+    gateway.freeze_peeks();
+    gateway.plain("SET k1999 stale");
+    gateway.run_declaring("k0", &[&format!("{}; GET k1999", on_keys("MSET", 2000, " v"))]);
+    assert_eq!(gateway.replies(), [Frame::bulk("v")]);
+    assert_eq!(gateway.count("lock"), 1);
+    // A lease of 5 s is renewed with every seventh of the 17 waves.
+    assert_eq!(gateway.count("renew"), 2);
+    assert_eq!(gateway.requests().last().unwrap(), "commit k0");
+}
+
+#[test]
+fn small_batch_renews_nothing_however_slow_it_is() {
+    let gateway = Gateway::default();
+    gateway.wave_ms.set(900);
+    gateway.run(&["block INCR a; INCR b"]);
+    assert_eq!(gateway.requests(), ["lock a", "replace b", "commit a"]);
+}
+
+#[test]
+fn large_call_whose_client_has_left_gets_no_further_time() {
+    let gateway = Gateway::default();
+    gateway.wave_ms.set(200);
+    gateway.abandoned.set(Some(0));
+    gateway.run_declaring("k0", &[&on_keys("MSET", 2000, " v")]);
+    assert_eq!(gateway.outcomes(), [CallOutcome::Failed(CallFailure::Expired)]);
+    assert_eq!(gateway.count("lock"), 0);
+}
