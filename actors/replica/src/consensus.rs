@@ -116,7 +116,7 @@ impl RegisterStep<'_> {
             self.check_room(&register, &learned, encoded, Need::Needed)?;
             register.merge(&learned);
         }
-        let paging = Paging { sizes: Some(self.shard.config.limits.paging), pages };
+        let paging = Paging { sizes: Some(self.shard.paging), pages };
         let proposer = self.proposer(now, &register, lacks_room);
         let step = register.propose_paged(&proposer, prepared, requests, paging);
         let id = register.accepted_id();
@@ -148,6 +148,9 @@ impl RegisterStep<'_> {
 
     fn warn_if_large(&mut self, register: &Register) {
         let Some(entry) = register.entry().filter(|entry| entry.value.kind() != Kind::String) else { return };
+        if entry.value.kind() == Kind::Stream && self.shard.paging.extensions.is_some() {
+            return;
+        }
         let keyspace = self.operation.tree().keyspace;
         let bytes = entry.value.payload_bytes();
         if let Some(warning) = LargeCollection::warning(keyspace, &self.operation.key, bytes, PAGED_BYTES_MAX)

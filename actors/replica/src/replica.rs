@@ -287,6 +287,8 @@ impl Replica {
             Fact::ClusterProtocol(version) => {
                 shard.disk_space.is_reported = version.supports(Capability::SpaceReports);
                 shard.reports_hidden_writes = version.supports(Capability::HiddenWrites);
+                let may_extend = version.supports(Capability::PageExtensions);
+                shard.paging.extensions = shard.config.limits.paging.extensions.filter(|_| may_extend);
             }
             Fact::LossAccepted(accepted) => {
                 shard.discard_numbers_after(&accepted, out);

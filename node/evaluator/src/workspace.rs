@@ -338,13 +338,21 @@ impl Workspace {
     }
 
     /// Replaces writes that exceed one request with a write of their result. Not for a large collection,
-    /// since that would replace all its pages.
+    /// since that would replace all its pages, or would not fit one request either.
     fn condense(&self, key: &Key, writes: Vec<Command>) -> Vec<Command> {
         let bytes: usize = writes.iter().map(Command::payload_bytes).sum();
         let fits = writes.len() <= self.limits.key_writes_max && bytes <= self.environment.value_bytes_max;
         let entry = self.state.entry(key);
         let is_paged = entry.is_some_and(|entry| entry.value.is_paged());
-        if fits || is_paged { writes } else { vec![overwrite(entry)] }
+        let is_too_large = entry.is_some_and(|entry| {
+            entry.value.is_too_large_to_copy()
+                && entry.value.payload_bytes() > self.environment.value_bytes_max
+        });
+        if fits || is_paged || (is_too_large && self.environment.can_page) {
+            writes
+        } else {
+            vec![overwrite(entry)]
+        }
     }
 
     /// Records the use of a key. It becomes absent if it has expired, or if an open snapshot lacks it.

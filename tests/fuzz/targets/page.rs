@@ -2,8 +2,8 @@
 //! read, edit and flush must end without a panic, whatever the tuples are.
 #![no_main]
 
-use anser_model::types::operation::{Command, End, Environment, GroupCommand, Image, ListCommand, MapCommand, PageCommand, PieceCommand, Reply, Revision, SortedSetCommand, StreamCommand};
-use anser_model::types::pages::{Flush, FlushId, FlushStep, Page, Pages};
+use anser_model::types::operation::{Command, End, Environment, GroupCommand, Image, ListCommand, MapCommand, MemberRange, PageCommand, PieceCommand, Reply, Revision, SortedSetCommand, StreamCommand, StreamTrim, TrimThreshold};
+use anser_model::types::pages::{Flush, FlushId, FlushStep, Page, PageExtensions, PageSizes, Pages};
 use anser_model::state::register::{Paging, ProposingReplica, Register, Request, Room};
 use anser_model::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
@@ -54,6 +54,10 @@ fn exercise(mut register: Register) {
         StreamCommand::Info { full: Some(9) }.into(),
         GroupCommand::ReadNew { consumer: "c".into(), count: 2, needs_ack: true }.on("g".into()).into(),
         GroupCommand::Destroy.on("g".into()).into(),
+        Command::List(ListCommand::Trim(1, -2)),
+        Command::SortedSet(SortedSetCommand::RemoveRange(MemberRange::Ranks(1, 2))),
+        StreamCommand::Trim(StreamTrim { keep: TrimThreshold::MaxLength(1), approximate_limit: None }).into(),
+        Command::Piece(PieceCommand::Read(None)),
     ];
     propose(&mut register.clone(), commands.clone(), &pages);
     propose(&mut register, vec![PageCommand::Install { flush: frozen.flush, tree }.into()], &pages);
@@ -72,5 +76,7 @@ gc_generation: anser_model::GcGeneration(0),
         default_ttl_ms: None,
         value_bytes_max: 0, reply_silence_ms: 300_000, room: Room::Enough };
     let request = Request { rid: RequestId { writer: 0, seq: 0 }, issued, retry: false, commands, extension: None };
-    register.propose_paged(&proposer, Some(ballot), &[request], Paging { sizes: None, pages });
+    let extensions = Some(PageExtensions { removal_bytes: 0, unsized_bytes: 0 });
+    let sizes = Some(PageSizes { extensions, ..PageSizes::default() });
+    register.propose_paged(&proposer, Some(ballot), &[request], Paging { sizes, pages });
 }

@@ -8,7 +8,7 @@ use anser_model::ring::{
     Blind, ClusterSpec, Compression, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record,
     RosterEntry, Weight, ZoneName,
 };
-use anser_model::types::pages::PageSizes;
+use anser_model::types::pages::{PageExtensions, PageSizes};
 use anser_model::{ClusterId, DirectoryId, KeyspaceId, KeyspaceName, Member, NodeId};
 use anser_replica::{EngineLimits, ShardLimits};
 use anser_syncer::GcSchedule;
@@ -162,6 +162,7 @@ pub(crate) fn shrink_pages(bounds: &mut ActorLimits, profile: &Profile, rng: &mu
             edits_bytes: 400 + rng.index(500),
             backlog_bytes: 900,
             page_bytes: 250 + rng.index(500),
+            extensions: Some(PageExtensions { removal_bytes: 150, unsized_bytes: 1_000 }),
         }
     } else {
         PageSizes {
@@ -169,6 +170,7 @@ pub(crate) fn shrink_pages(bounds: &mut ActorLimits, profile: &Profile, rng: &mu
             edits_bytes: 60 + rng.index(120),
             backlog_bytes: 180,
             page_bytes: 100 + rng.index(200),
+            extensions: Some(PageExtensions { removal_bytes: 50, unsized_bytes: 400 }),
         }
     };
     bounds.page_cache_bytes = [0, 4 << 10, 1 << 20][rng.index(3)];

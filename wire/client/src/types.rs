@@ -19,7 +19,8 @@
 //! returns an [`Operation`](crate::request::Operation): set its options, then `.await` it.
 //!
 //! A collection holds up to 1 MiB, or 1 GiB in a linearizable keyspace. One call adds, reads or removes at
-//! most 16 MiB, and changes less of a sorted set; each handle's `scan` reads any number of [`Elements`].
+//! most 16 MiB, and changes less of a sorted set. Trims and removals of ranges can be larger, and each
+//! handle's `scan` reads any number of [`Elements`].
 //!
 //! # Errors
 //!

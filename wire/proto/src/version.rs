@@ -82,6 +82,8 @@ pub enum Capability {
     /// The [renewal](anser_model::types::operation::TransactionCommand::Renew) of leases, and commits with
     /// the [keys of a script](crate::consensus::limits::KeyLimits::SCRIPT).
     LargeTransactions,
+    /// The [extensions](anser_model::types::pages::PageExtensions) of paged collections.
+    PageExtensions,
 }
 
 impl Capability {
@@ -102,7 +104,8 @@ impl Capability {
             | Capability::MessageRuns
             | Capability::HiddenWrites
             | Capability::UnlockedReads
-            | Capability::LargeTransactions => Version::SEVEN,
+            | Capability::LargeTransactions
+            | Capability::PageExtensions => Version::SEVEN,
         }
     }
 }

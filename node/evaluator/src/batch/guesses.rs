@@ -280,7 +280,7 @@ impl Guesses {
     fn unloaded_if_moderate(&self, key: &Key) -> Vec<PageRef> {
         let Some(source) = self.snapshot.sources.get(key) else { return Vec::new() };
         let Some(entry) = &source.copy.entry else { return Vec::new() };
-        if entry.value.payload_bytes() > WHOLE_BYTES_MAX {
+        if entry.value.payload_bytes() > WHOLE_BYTES_MAX || source.copy.has_range_tombstones() {
             return Vec::new();
         }
         unloaded(source.copy.tree(), &source.pages)

@@ -114,6 +114,9 @@ fn write(kind: Kind, rng: &mut SimRng) -> Command {
             Command::List(ListCommand::Push { end: end(rng), items: names, needs_key: false })
         }
         (Kind::List, 26..30) => Command::List(ListCommand::Remove { item: name(rng), count: 1 }),
+        (Kind::List, 30..33) => {
+            Command::List(ListCommand::Trim(rng.index(6) as i64, -1 - rng.index(6) as i64))
+        }
         (Kind::List, _) => Command::List(ListCommand::Pop { from: end(rng), count: rng.between(1, 4) }),
         (Kind::SortedSet, 1..26) => {
             let scored = |member| (member, Score::new(rng.below(NAMES) as f64).expect("a number"));
@@ -126,6 +129,11 @@ fn write(kind: Kind, rng: &mut SimRng) -> Command {
             })
         }
         (Kind::SortedSet, 26..33) => Command::SortedSet(SortedSetCommand::Remove(names)),
+        (Kind::SortedSet, 33..36) => {
+            let first = rng.index(12) as i64;
+            let ranks = MemberRange::Ranks(first, first + rng.index(5) as i64);
+            Command::SortedSet(SortedSetCommand::RemoveRange(ranks))
+        }
         (Kind::SortedSet, _) => Command::SortedSet(SortedSetCommand::Pop { from: end(rng), count: 2 }),
         (_, 1..22) => {
             Command::Map(MapCommand::Set(names.into_iter().map(|field| (field, name(rng))).collect()))

@@ -37,10 +37,10 @@ pub use command::{
     TrimThreshold,
 };
 pub use content::DecodedImage;
-pub use edit::{Edit, Edits};
+pub use edit::{Edit, Edits, RemovedRange};
 pub use environment::Environment;
+pub(crate) use execution::{DRAFT_EXTRA_BYTES, EDITS_BYTES_MAX, execute_over, is_all_or_nothing, is_refused};
 pub use execution::{REQUEST_REPLY_BYTES_MAX, count_commands, execute, run_request};
-pub(crate) use execution::{execute_over, is_all_or_nothing, is_refused};
 pub use image::{Image, ImageDigest};
 pub use kind::Kind;
 pub use paged::{PAGED_BYTES_MAX, Paged};
@@ -413,8 +413,12 @@ pub enum Rejection {
         ELEMENT_NAME_BYTES_MAX >> 20
     )]
     TooManyElements,
-    /// The collection would grow past [`PAGED_BYTES_MAX`].
-    #[error("the collection would exceed {} GiB; split it over several keys", PAGED_BYTES_MAX >> 30)]
+    /// The collection would grow past [`PAGED_BYTES_MAX`], or a stream past its number of elements.
+    #[error(
+        "the collection would exceed {} GiB, or a stream 4 billion entries once all nodes are upgraded; \
+         split it over several keys",
+        PAGED_BYTES_MAX >> 30
+    )]
     PagedTooLarge,
     /// A reason that only streams have.
     #[error(transparent)]

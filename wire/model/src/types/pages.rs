@@ -15,7 +15,9 @@ mod name;
 mod page;
 mod run;
 mod sweep;
+mod tombstones;
 mod tuples;
+pub(crate) mod twins;
 
 pub use flush::{Flush, FlushStep, FrozenEdits};
 pub use layer::Layer;
@@ -24,6 +26,7 @@ pub use loaded::{PageMap, Pages};
 pub use name::{FlushId, PAGE_KEY_PREFIX, PageId, PageKeys, PageRef, is_page_key, page_partition};
 pub use page::Page;
 pub use sweep::{Sweep, SweepStep};
+pub(crate) use tombstones::RangeTombstone;
 pub use tuples::BaseLayers;
 pub(crate) use tuples::VisibleTuples;
 
@@ -31,6 +34,11 @@ pub(crate) use tuples::VisibleTuples;
 pub const STEP_PAGES_MAX: usize = 100;
 /// A step takes no further page once it has this many bytes.
 pub const STEP_BYTES_MAX: usize = 1 << 20;
+
+/// Largest collection whose branches lack sizes. A trim can still load all of those.
+pub(crate) const UNSIZED_BYTES_MAX: usize = 1 << 30;
+/// Most tuples in a tree, since a reference counts them in 32 bits.
+pub(crate) const TUPLES_MAX: usize = u32::MAX as usize;
 
 /// The thresholds of paging, in bytes. Replicas need not agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +51,25 @@ pub struct PageSizes {
     pub backlog_bytes: usize,
     /// A larger page is split.
     pub page_bytes: usize,
+    /// `None` while a member cannot decode the extensions.
+    pub extensions: Option<PageExtensions>,
+}
+
+/// The thresholds of the stored forms that need protocol 7, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PageExtensions {
+    /// A larger removal of consecutive elements leaves a range tombstone.
+    pub removal_bytes: usize,
+    /// The new branches of a larger collection record the sizes of their subtrees.
+    pub unsized_bytes: usize,
+}
+
+impl Default for PageExtensions {
+    /// The extensions start only where earlier releases refuse a command, since the snapshots of their
+    /// clients decode layers and pages.
+    fn default() -> PageExtensions {
+        PageExtensions { removal_bytes: crate::key::VALUE_BYTES_MAX, unsized_bytes: UNSIZED_BYTES_MAX }
+    }
 }
 
 impl Default for PageSizes {
@@ -52,6 +79,7 @@ impl Default for PageSizes {
             edits_bytes: 8 << 10,
             backlog_bytes: 1 << 20,
             page_bytes: 8 << 10,
+            extensions: Some(PageExtensions::default()),
         }
     }
 }

@@ -16,8 +16,9 @@ use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::objection::Objection;
 
-/// Most bytes of pages that are loaded for one read or batch.
-const LOADED_BYTES_MAX: usize = 64 << 20;
+/// Most bytes of pages that are loaded for one read or batch. The largest removal from a sorted set needs
+/// 72 MiB of leaves.
+const LOADED_BYTES_MAX: usize = 96 << 20;
 
 /// The state of a load.
 #[derive(Debug)]

@@ -21,8 +21,13 @@ use std::time::Duration;
 const NOW_MS: u64 = 1_000_000;
 const MEMORY_WAIT_MS: u64 = 1500;
 const VALUE_BYTES_MAX: usize = 1000;
-const SIZES: PageSizes =
-    PageSizes { unpaged_bytes: 2000, edits_bytes: usize::MAX, backlog_bytes: usize::MAX, page_bytes: 200 };
+const SIZES: PageSizes = PageSizes {
+    unpaged_bytes: 2000,
+    edits_bytes: usize::MAX,
+    backlog_bytes: usize::MAX,
+    page_bytes: 200,
+    extensions: None,
+};
 
 /// A call's number, and its steps, which a semicolon separates.
 pub struct Ticket(usize, String);

@@ -181,6 +181,7 @@ impl<'a> Replay<'a> {
                 Step::Add { amount: number(content) - current(&name).map_or(0.0, number), kind, name }
             }
             Edit::Expire(at_ms) => Step::Expire(at_ms),
+            Edit::RemoveRange(_) => unreachable!("only registers are paged"),
         });
     }
 

@@ -285,6 +285,7 @@ impl<'a> CellUpdate<'a> {
             Edit::Remove { kind, name } => self.edit().overwrite(*kind, name.clone(), None),
             Edit::Count { kind, name, content } => self.count(*kind, name, content, environment),
             Edit::Expire(at_ms) => self.expire(*at_ms),
+            Edit::RemoveRange(_) => unreachable!("only registers are paged"),
         }
     }
 

@@ -17,6 +17,8 @@ pub const RETIRED_MAX: usize = 256;
 
 const FLAG_TREE: u8 = 1;
 const FLAG_FROZEN: u8 = 2;
+/// The pending flush [records sizes](FrozenEdits::records_sizes). From data format 13.
+const FLAG_SIZES: u8 = 4;
 /// Maximum size of everything but the frozen edits and the retired trees.
 const HEADER_BYTES_MAX: usize = 1 + PageRef::ENCODED_BYTES + 24 + 4 * 10;
 
@@ -71,7 +73,8 @@ impl Backing {
     }
 
     fn flags(&self) -> u8 {
-        self.tree.map_or(0, |_| FLAG_TREE) | self.frozen.as_ref().map_or(0, |_| FLAG_FROZEN)
+        let of_flush = |frozen: &FrozenEdits| FLAG_FROZEN | if frozen.records_sizes { FLAG_SIZES } else { 0 };
+        self.tree.map_or(0, |_| FLAG_TREE) | self.frozen.as_ref().map_or(0, of_flush)
     }
 
     /// A slight overestimate of the encoded size.
@@ -110,6 +113,7 @@ impl Backing {
                 flush: FlushId::read(reader)?,
                 time_ms: reader.canonical_varint()?,
                 page_bytes: reader.canonical_varint()?.try_into().ok()?,
+                records_sizes: flags & FLAG_SIZES != 0,
                 edits: Layer::read(reader, keep)?,
             });
         }

@@ -87,6 +87,8 @@ struct Batch<'a> {
     faults: BTreeSet<PageRef>,
     /// See [`Environment::writer`]. It differs for each command of the batch.
     writer: u64,
+    /// The size by which the edits of the current request may exceed their usual limit.
+    extra_edits_bytes: usize,
 }
 
 /// The result of [`Register::propose`]. The register has changed, and must be stored unless it has faulted.
@@ -178,7 +180,7 @@ impl Register {
         proposal.recent.evict_old(proposer.clock.ms(), has_pending_upkeep);
         proposal.retire_unused(proposer.clock.ms());
         let writer = proposal.first_writer();
-        let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new() };
+        let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new(), extra_edits_bytes: 0 };
         let verdicts = requests.iter().map(|request| proposal.execute(&mut batch, request)).collect();
         // A command that lacked a page has an invalid result, on which later requests may have built. The
         // whole batch still ran, so that the caller can load its missing pages together.
@@ -219,7 +221,9 @@ impl Batch<'_> {
         let ProposingReplica { default_ttl_ms, value_bytes_max, .. } = *self.proposer;
 
         let can_page = self.paging.sizes.is_some();
-        let base = Backing::base(backing, self.paging.pages);
+        let mut base = Backing::base(backing, self.paging.pages);
+        base.extensions = self.paging.sizes.and_then(|sizes| sizes.extensions);
+        base.extra_edits_bytes = self.extra_edits_bytes;
         // Commands edit the value in place. Only a request that may have to be undone pays for a copy.
         let original = is_all_or_nothing(commands).then(|| (entry.clone(), *revision));
         let replies = run_request(commands, |command| {
@@ -321,7 +325,12 @@ impl Proposal {
     fn apply(&mut self, batch: &mut Batch<'_>, request: &Request) -> Vec<Reply> {
         let now_ms = batch.proposer.clock.ms();
         let mut replies = match request.commands.as_slice() {
-            [Command::Transaction(step), commands @ ..] => self.transact(batch, step, commands),
+            [Command::Transaction(step), commands @ ..] => {
+                batch.extra_edits_bytes = self.extra_draft_bytes(batch);
+                let replies = self.transact(batch, step, commands);
+                batch.extra_edits_bytes = 0;
+                replies
+            }
             [Command::Page(command)] => vec![self.maintain(batch, command)],
             commands => {
                 batch.run(commands, &mut self.entry, &mut self.revision, self.backing.as_deref(), now_ms)

@@ -21,7 +21,7 @@ mod view;
 
 use super::environment::Environment;
 use super::{Command, Condition, Edits, Entry, Expiry, Rejection, Reply, Revision};
-use super::{MERGED_BYTES_MAX, Value};
+use super::{MERGED_BYTES_MAX, READ_BYTES_MAX, Value};
 use crate::types::pages::BaseLayers;
 use source::EvaluatedKey;
 use view::PagedView;
@@ -34,7 +34,7 @@ type Outcome = Result<(Reply, Edits), Rejection>;
 /// Evaluates a command on a key's content, which must be neither expired nor paged.
 pub fn apply(command: &Command, current: Option<&Entry>, environment: &Environment) -> (Reply, Edits) {
     assert!(current.is_none_or(|entry| !entry.value.is_paged()), "a paged value needs its base");
-    let source = EvaluatedKey { entry: current, view: None, can_page: environment.can_page };
+    let source = EvaluatedKey { entry: current, view: None, can_page: environment.can_page, extra_bytes: 0 };
     evaluate(command, source, environment).unwrap_or_else(rejected)
 }
 
@@ -45,12 +45,26 @@ pub fn apply_over(
     base: &BaseLayers<'_>,
     environment: &Environment,
 ) -> (Reply, Edits) {
+    apply_within(command, current, base, environment, READ_BYTES_MAX)
+}
+
+/// Like [`apply_over`], with another limit on the elements that the command reads from a paged collection.
+#[inline]
+pub(super) fn apply_within(
+    command: &Command,
+    current: Option<&Entry>,
+    base: &BaseLayers<'_>,
+    environment: &Environment,
+    read_bytes_max: usize,
+) -> (Reply, Edits) {
+    let extra_bytes = base.extra_edits_bytes;
+    let source = EvaluatedKey { entry: current, view: None, can_page: environment.can_page, extra_bytes };
     let Some(Entry { value: Value::Paged(paged), .. }) = current else {
-        return apply(command, current, environment);
+        return evaluate(command, source, environment).unwrap_or_else(rejected);
     };
-    let view = PagedView::new(paged, base);
+    let view = PagedView::new(paged, base, read_bytes_max);
     let outcome =
-        evaluate(command, EvaluatedKey { entry: current, view: Some(&view), can_page: true }, environment);
+        evaluate(command, EvaluatedKey { view: Some(&view), can_page: true, ..source }, environment);
     if view.is_over_budget() {
         rejected(Rejection::TooManyElements)
     } else {

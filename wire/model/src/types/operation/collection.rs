@@ -111,9 +111,10 @@ impl Collection {
     }
 
     /// The largest size of a collection that has yet to be paged, which turns it into one layer of edits.
-    pub(super) fn pageable_bytes_max(kind: Kind) -> usize {
+    /// That layer may exceed its usual limit by `extra_bytes`.
+    pub(super) fn pageable_bytes_max(kind: Kind, extra_bytes: usize) -> usize {
         let tuples_per_element = if kind == Kind::SortedSet { 2 } else { 1 };
-        ADDED_BYTES_MAX / tuples_per_element
+        (ADDED_BYTES_MAX + extra_bytes) / tuples_per_element
     }
 
     /// The type.

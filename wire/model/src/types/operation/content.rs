@@ -2,11 +2,18 @@
 //!
 //! Invariant (I-70): a command that lacks pages reports them, and its result is then invalid.
 
+use super::apply::apply_within;
 use super::image::{FLAG_EXPIRES, FLAG_TREE, flags};
-use super::{Command, Entry, Environment, Image, Reply, Revision, apply_over, execute_over, read_value};
+use super::{
+    Command, DRAFT_EXTRA_BYTES, Entry, Environment, Image, Reply, Revision, Value, execute_over, read_value,
+};
 use crate::encoding::ByteReader;
-use crate::types::pages::{BaseLayers, Layer, PageRef, Pages};
+use crate::types::pages::{BaseLayers, Layer, PageExtensions, PageRef, Pages};
 use alloc::collections::BTreeSet;
+
+/// Most bytes of elements that a read of an image returns. It exceeds the limit at a replica, since the reply
+/// is never sent between nodes, and no replica repeats a read.
+const IMAGE_READ_BYTES_MAX: usize = 64 << 20;
 
 /// A decoded [`Image`], which commands can read and change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,20 +58,31 @@ impl DecodedImage {
         environment: &Environment,
     ) -> (Reply, BTreeSet<PageRef>) {
         let base = BaseLayers::new(self.tree, Some(&self.frozen), pages);
-        let (reply, _) = apply_over(command, self.entry.as_ref(), &base, environment);
+        let (reply, _) = apply_within(command, self.entry.as_ref(), &base, environment, IMAGE_READ_BYTES_MAX);
         (reply, base.into_faults())
     }
 
     /// Like [`DecodedImage::read`], for any command. It also returns whether the command has changed the key.
+    ///
+    /// It may use every extension, since the result is never stored. A replica that may not use them yet
+    /// rejects the write, and with it the whole transaction.
     pub fn execute(
         &mut self,
         command: &Command,
         pages: &Pages,
         environment: &Environment,
     ) -> (Reply, BTreeSet<PageRef>, bool) {
-        let base = BaseLayers::new(self.tree, Some(&self.frozen), pages);
+        let mut base = BaseLayers::new(self.tree, Some(&self.frozen), pages);
+        base.extensions = Some(PageExtensions::default());
+        base.extra_edits_bytes = DRAFT_EXTRA_BYTES;
         let (reply, revision) = execute_over(command, &mut self.entry, &base, environment);
         (reply, base.into_faults(), revision.is_some())
+    }
+
+    /// Whether the tree may be far larger than the collection, until a flush drops what is hidden.
+    pub fn has_range_tombstones(&self) -> bool {
+        let has_own = |entry: &Entry| matches!(&entry.value, Value::Paged(it) if it.edits.has_tombstones());
+        self.frozen.has_tombstones() || self.entry.as_ref().is_some_and(has_own)
     }
 
     /// The root of the collection's tree, if it has one.

@@ -4,7 +4,8 @@ use super::collection::{ADDED_BYTES_MAX, element_bytes};
 use super::edit::Edit;
 use super::paged::{ElementChange, Paged, element_tuple};
 use super::{
-    Command, Edits, Entry, Environment, KeyCommand, Rejection, Reply, Revision, Value, apply, apply_over,
+    Command, Edits, Entry, Environment, KeyCommand, Kind, Rejection, Reply, Revision, Value, apply,
+    apply_over,
 };
 use crate::types::pages::{BaseLayers, VisibleTuples};
 use alloc::vec;
@@ -17,7 +18,12 @@ pub const REQUEST_REPLY_BYTES_MAX: usize = 16 << 20;
 /// The edits that a command may leave. Only one request or transaction can make so many, since the next waits
 /// for a flush. A register has up to three such layers, its frozen edits, its value and a draft, and must fit
 /// a frame of 64 MiB.
-const EDITS_BYTES_MAX: usize = 20 << 20;
+pub(crate) const EDITS_BYTES_MAX: usize = 20 << 20;
+/// From protocol 7, a transaction's draft may exceed that limit by this much, less the size of the other two
+/// layers. The rest of the frame is left to kept replies.
+pub(crate) const DRAFT_EXTRA_BYTES: usize = 24 << 20;
+/// An upper bound on the size of an element's edits, relative to its own. A new score takes three.
+const EDITS_PER_ELEMENT_MAX: usize = 4;
 
 /// Executes a command on a plain value. Returns its reply, and the revision of its change if it made one.
 pub fn execute(
@@ -40,8 +46,7 @@ pub(crate) fn execute_over(
 ) -> (Reply, Option<Revision>) {
     entry.take_if(|entry| entry.is_expired(environment.now_ms));
     let (reply, edits) = apply_over(command, entry.as_ref(), base, environment);
-    let edits_elements =
-        matches!(edits.first(), Some(Edit::Put { .. } | Edit::Count { .. } | Edit::Remove { .. }));
+    let edits_elements = !matches!(edits.first(), None | Some(Edit::Replace { .. } | Edit::Expire(_)));
     let (paged, revision) = match entry.as_mut() {
         Some(Entry { value: Value::Paged(paged), revision, .. }) if edits_elements => (paged, revision),
         _ => return perform(reply, edits, entry, environment),
@@ -59,11 +64,17 @@ pub(crate) fn execute_over(
 fn edit_paged(paged: &mut Paged, edits: Edits, base: &BaseLayers<'_>) -> Result<(), Rejection> {
     let tuples = VisibleTuples::new(&paged.edits, base);
     let mut changes = Vec::with_capacity(edits.len());
+    let mut ranges = Vec::new();
     let mut bytes = 0;
     for edit in edits {
         let (name, new) = match edit {
             Edit::Put { name, content, .. } | Edit::Count { name, content, .. } => (name, Some(content)),
             Edit::Remove { name, .. } => (name, None),
+            Edit::RemoveRange(removed) => {
+                ranges
+                    .push((tuples.tombstone(removed.names.clone(), paged.kind == Kind::SortedSet), removed));
+                continue;
+            }
             Edit::Replace { .. } | Edit::Expire(_) => {
                 unreachable!("a command on elements edits only elements")
             }
@@ -77,13 +88,19 @@ fn edit_paged(paged: &mut Paged, edits: Edits, base: &BaseLayers<'_>) -> Result<
     if base.has_faults() {
         return Ok(());
     }
-    let mut edited = paged.clone();
-    edited.change(changes.into_iter());
+    let bytes_max = EDITS_BYTES_MAX + base.extra_edits_bytes;
+    // A copy shares the layer's buffers, which then cannot grow in place.
+    let may_exceed = !ranges.is_empty() || paged.edits.bytes() + EDITS_PER_ELEMENT_MAX * bytes > bytes_max;
+    let original = may_exceed.then(|| paged.clone());
+    for (tombstone, removed) in ranges {
+        paged.remove_range(&removed, tombstone);
+    }
+    paged.change(changes.into_iter());
     // An empty collection is deleted with its edits.
-    if edited.length > 0 && edited.edits.bytes() > EDITS_BYTES_MAX {
+    if let Some(original) = original.filter(|_| paged.length > 0 && paged.edits.bytes() > bytes_max) {
+        *paged = original;
         return Err(Rejection::TooManyElements);
     }
-    *paged = edited;
     Ok(())
 }
 

@@ -11,21 +11,23 @@
 //! numbers.
 
 use super::collection::{Collection, element_bytes};
+use super::edit::RemovedRange;
 use super::kind::Kind;
 use super::score::Score;
-use crate::types::pages::{Layer, TupleChange};
+use crate::types::pages::twins::{
+    BY_HASH, BY_SCORE, HASH_PREFIX_BYTES, bits_of_order, order_of_bits, score_tuple,
+};
+use crate::types::pages::{Layer, RangeTombstone, TupleChange, UNSIZED_BYTES_MAX};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Largest [size](Collection::payload_bytes) of a paged collection.
-pub const PAGED_BYTES_MAX: usize = 1 << 30;
+/// Largest [size](Collection::payload_bytes) of a paged collection, except for a stream from protocol 7.
+pub const PAGED_BYTES_MAX: usize = UNSIZED_BYTES_MAX;
+/// Largest size of such a stream. It only keeps sums from overflowing; the number of tuples is the limit.
+pub(super) const STREAM_BYTES_MAX: usize = usize::MAX / 2;
 
-const BY_HASH: u8 = 0;
-const BY_SCORE: u8 = 1;
 const HASH_BITS: u32 = 48;
-const HASH_PREFIX_BYTES: usize = 1 + 6;
-const SIGN: u64 = 1 << 63;
 /// Replaced elements count towards a flush with their size divided by this number. Only a flush frees their
 /// space, and the edit that removes a large element is small.
 const REPLACED_PARTS: usize = 64;
@@ -71,6 +73,14 @@ impl Paged {
         core::mem::take(&mut self.edits)
     }
 
+    /// Removes consecutive elements, with the tombstone of their names.
+    pub(super) fn remove_range(&mut self, removed: &RemovedRange, tombstone: RangeTombstone) {
+        self.length = self.length.saturating_sub(removed.count);
+        self.payload_bytes = self.payload_bytes.saturating_sub(removed.payload_bytes);
+        self.replaced_bytes = self.replaced_bytes.saturating_add(removed.payload_bytes).min(PAGED_BYTES_MAX);
+        self.edits.remove_range(tombstone);
+    }
+
     /// Applies changes to distinct elements.
     pub(super) fn change(&mut self, changes: impl Iterator<Item = ElementChange>) {
         let mut tuples = Vec::new();
@@ -101,7 +111,7 @@ impl Paged {
                 existed: old.is_some(),
             });
         }
-        self.edits = self.edits.with(tuples);
+        self.edits.change(tuples);
     }
 }
 
@@ -131,13 +141,7 @@ pub(super) fn element_tuple(kind: Kind, name: &[u8]) -> Bytes {
 
 /// A number that has the order of the scores, and is never the greatest.
 pub(super) fn score_order(score: Score) -> u64 {
-    let bits = (score.get() + 0.0).to_bits();
-    if bits & SIGN == 0 { bits | SIGN } else { !bits }
-}
-
-/// The name of the tuple that ranks a member.
-pub(super) fn score_tuple(order: u64, member: &[u8]) -> Bytes {
-    [&[BY_SCORE][..], &order.to_be_bytes(), member].concat().into()
+    order_of_bits((score.get() + 0.0).to_bits())
 }
 
 /// The name and content of the element that a tuple of either form stands for.
@@ -148,7 +152,6 @@ pub(super) fn element_of(kind: Kind, (tuple, content): (Bytes, Bytes)) -> (Bytes
     let Some((order, member)) = tuple.strip_prefix(&[BY_SCORE]).and_then(<[u8]>::split_first_chunk) else {
         return (tuple.slice(HASH_PREFIX_BYTES.min(tuple.len())..), content);
     };
-    let order = u64::from_be_bytes(*order);
-    let bits = if order & SIGN == 0 { !order } else { order & !SIGN };
+    let bits = bits_of_order(u64::from_be_bytes(*order));
     (tuple.slice_ref(member), Bytes::copy_from_slice(&bits.to_be_bytes()))
 }

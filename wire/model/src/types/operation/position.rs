@@ -18,6 +18,8 @@ use bytes::Bytes;
 /// The distance between consecutive indices below the top level, which later insertions halve.
 const NESTED_SPACING: i64 = 1 << 24;
 pub(super) const STEP_BYTES_MAX: usize = 1 + 8 + 8;
+/// A name that follows every position.
+pub(super) const AFTER_ALL: &[u8] = &[u8::MAX];
 
 /// A position of one step.
 pub(super) fn top_level(index: i64, tag: u64) -> Bytes {

@@ -8,9 +8,10 @@
 //!
 //! Elements are sorted by name. A collection is empty only in a state whose values were stripped.
 
+use super::paged::STREAM_BYTES_MAX;
 use super::{Collection, Kind, PAGED_BYTES_MAX, Paged, Value};
 use crate::encoding::{ByteReader, put_length, put_length_prefixed};
-use crate::types::pages::Layer;
+use crate::types::pages::{Layer, TUPLES_MAX};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -67,11 +68,11 @@ pub(crate) fn read_value(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> By
 }
 
 fn read_paged(kind: Kind, reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Paged> {
-    let mut size =
-        || usize::try_from(reader.canonical_varint()?).ok().filter(|size| *size <= PAGED_BYTES_MAX);
-    let length = size()?;
-    let payload_bytes = size()?;
-    let replaced_bytes = size()?;
+    let mut size = |max| usize::try_from(reader.canonical_varint()?).ok().filter(|size| *size <= max);
+    let is_stream = kind == Kind::Stream;
+    let length = size(if is_stream { TUPLES_MAX } else { PAGED_BYTES_MAX })?;
+    let payload_bytes = size(if is_stream { STREAM_BYTES_MAX } else { PAGED_BYTES_MAX })?;
+    let replaced_bytes = size(PAGED_BYTES_MAX)?;
     let edits = Layer::read(reader, keep)?;
     (kind != Kind::String && length > 0).then_some(Paged {
         kind,

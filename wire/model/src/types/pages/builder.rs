@@ -18,6 +18,7 @@ const SMALL_PARTS: usize = 4;
 pub(super) struct Builder {
     flush: FlushId,
     page_bytes: usize,
+    records_sizes: bool,
     /// The tuples that are in no page yet, by height. No level is empty, and a higher one has lesser names.
     levels: BTreeMap<u8, Level>,
     /// The separator of the next leaf.
@@ -33,8 +34,15 @@ struct Level {
 }
 
 impl Builder {
-    pub fn new(flush: FlushId, page_bytes: usize) -> Builder {
-        Builder { flush, page_bytes, levels: BTreeMap::new(), separator: Bytes::new(), built: Vec::new() }
+    pub fn new(flush: FlushId, page_bytes: usize, records_sizes: bool) -> Builder {
+        Builder {
+            flush,
+            page_bytes,
+            records_sizes,
+            levels: BTreeMap::new(),
+            separator: Bytes::new(),
+            built: Vec::new(),
+        }
     }
 
     /// Announces tuples from `separator` on, which is above all earlier tuples.
@@ -50,14 +58,14 @@ impl Builder {
 
     /// Adds a whole subtree, unless the tuples before it are too few for a page. The caller then adds its
     /// parts.
-    pub fn try_reuse(&mut self, separator: &Bytes, page: PageRef) -> bool {
+    pub fn try_reuse(&mut self, separator: &Bytes, page: PageRef, data_bytes: Option<usize>) -> bool {
         while let Some((&height, level)) = self.levels.range(..=page.height).next() {
             if level.bytes < self.page_bytes / SMALL_PARTS || level.tuples.len() < tuples_min(height) {
                 return false;
             }
             self.close(height);
         }
-        self.push_child(separator.clone(), page);
+        self.push_child(separator.clone(), page, data_bytes);
         true
     }
 
@@ -72,9 +80,13 @@ impl Builder {
         }
     }
 
-    fn push_child(&mut self, separator: Bytes, page: PageRef) {
+    fn push_child(&mut self, separator: Bytes, page: PageRef, data_bytes: Option<usize>) {
         let mut reference = Vec::with_capacity(PageRef::ENCODED_BYTES);
         page.encode_into(&mut reference);
+        // The size of a leaf follows from its reference.
+        if let Some(bytes) = data_bytes.filter(|_| self.records_sizes && page.height > 0) {
+            reference.extend_from_slice(&(bytes as u64).to_le_bytes());
+        }
         self.push(page.height + 1, (separator, reference.into()));
     }
 
@@ -130,7 +142,7 @@ impl Builder {
             }
             self.levels.insert(height, level);
         }
-        self.push_child(separator, page.reference());
+        self.push_child(separator, page.reference(), page.data_bytes());
         self.built.push(page);
     }
 }

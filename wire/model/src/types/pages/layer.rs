@@ -5,22 +5,31 @@
 //!
 //! ```text
 //! nothing if empty | tuples (see `run.rs`) | (0 removes, 1 replaces or 2 adds the tuple 1)*
+//!                  | range tombstones (see `tombstones.rs`), from data format 13
 //! ```
 
 use super::run::{RunWriter, TUPLE_OVERHEAD_BYTES, TupleRun};
+use super::tombstones::{RangeTombstone, RangeTombstones};
+use super::twins::{SCORE_PREFIX_BYTES, hashed_member, twin_by_score};
 use crate::encoding::{ByteReader, put_length};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 const REMOVES: u8 = 0;
 const REPLACES: u8 = 1;
 const ADDS: u8 = 2;
+/// A larger layer is not copied for an addition at its end, or the pushes of one transaction would take
+/// quadratic time.
+const COPIED_BYTES_MAX: usize = 64 << 10;
 
 /// The edits of a paged collection, in the order of their tuples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layer {
     pub(super) tuples: TupleRun,
     effects: Bytes,
+    /// They hide no edit of this layer. An edit within one of them adds its tuple.
+    pub(super) tombstones: RangeTombstones,
 }
 
 /// A change of one tuple.
@@ -35,17 +44,91 @@ pub(crate) struct TupleChange {
 
 impl Layer {
     pub(crate) const fn new() -> Layer {
-        Layer { tuples: TupleRun::new(), effects: Bytes::new() }
+        Layer { tuples: TupleRun::new(), effects: Bytes::new(), tombstones: RangeTombstones::new() }
     }
 
     /// The encoded size.
     pub fn bytes(&self) -> usize {
-        if self.effects.is_empty() { 0 } else { self.tuples.encoded_bytes() + self.effects.len() }
+        let suffix_bytes = self.effects.len() + self.tombstones.encoded().len();
+        if suffix_bytes == 0 { 0 } else { self.tuples.encoded_bytes() + suffix_bytes }
     }
 
-    /// This layer with changes to distinct tuples.
-    pub(crate) fn with(&self, mut changes: Vec<TupleChange>) -> Layer {
+    pub(crate) fn has_tombstones(&self) -> bool {
+        !self.tombstones.is_empty()
+    }
+
+    pub(crate) fn has_room_for_tombstone(&self) -> bool {
+        self.tombstones.has_room()
+    }
+
+    /// Removes the tuples of a range from this layer, and hides those below it.
+    pub(crate) fn remove_range(&mut self, tombstone: RangeTombstone) {
+        let mut tuples = RunWriter::default();
+        let mut effects = Vec::new();
+        let hidden_members = self.members_below(&tombstone);
+        for (index, effect) in self.effects.iter().enumerate() {
+            let (name, content) = self.tuples.tuple(index);
+            if tombstone.covers(name) {
+                continue;
+            }
+            let mut is_written = *effect != REMOVES;
+            let mut is_below = *effect != ADDS;
+            if let Some(member) = hashed_member(name).filter(|_| tombstone.hides_twins) {
+                is_written &= !twin_by_score(name, content).is_some_and(|twin| tombstone.covers(&twin));
+                is_below &= !hidden_members.contains(member);
+            }
+            if let Some(effect) = effect_of(is_written, is_below) {
+                tuples.push(name, if is_written { content } else { &[] });
+                effects.push(effect);
+            }
+        }
+        self.tuples = tuples.finish();
+        self.effects = effects.into();
+        self.tombstones.add(tombstone);
+    }
+
+    /// The edited members of a sorted set that a new tombstone hides in the layers below. Every edit of a
+    /// member removes or replaces the tuple of its old score.
+    fn members_below(&self, tombstone: &RangeTombstone) -> BTreeSet<&[u8]> {
+        if !tombstone.hides_twins {
+            return BTreeSet::new();
+        }
+        let covered = self.tuples.rank(&tombstone.names.start)..self.tuples.rank(&tombstone.names.end);
+        let below = covered.filter(|index| self.effects.get(*index) != Some(&ADDS));
+        below.filter_map(|index| self.tuples.name(index)?.get(SCORE_PREFIX_BYTES..)).collect()
+    }
+
+    /// Whether this layer edits a name from `from` up to `to`.
+    pub(super) fn has_edit_within(&self, from: &[u8], to: Option<&[u8]>) -> bool {
+        self.tuples.name(self.tuples.rank(from)).is_some_and(|name| to.is_none_or(|to| name < to))
+    }
+
+    /// Applies changes to distinct tuples.
+    pub(crate) fn change(&mut self, mut changes: Vec<TupleChange>) {
         changes.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+        let follows_all = |first: &TupleChange| self.tuples.rank(&first.name) == self.tuples.len();
+        if self.bytes() > COPIED_BYTES_MAX && changes.first().is_some_and(follows_all) {
+            self.append(changes);
+        } else {
+            *self = self.with(changes);
+        }
+    }
+
+    /// Adds sorted changes that follow all edits. The buffers grow in place unless they are shared.
+    fn append(&mut self, changes: Vec<TupleChange>) {
+        let mut effects = BytesMut::from(core::mem::take(&mut self.effects));
+        let mut tuples = RunWriter::default();
+        for TupleChange { name, content, existed } in changes {
+            let Some(effect) = effect_of(content.is_some(), existed) else { continue };
+            effects.extend_from_slice(&[effect]);
+            tuples.push(&name, &content.unwrap_or_default());
+        }
+        self.tuples.append(tuples);
+        self.effects = effects.freeze();
+    }
+
+    /// This layer with sorted changes.
+    fn with(&self, changes: Vec<TupleChange>) -> Layer {
         let count = self.tuples.len() + changes.len();
         let added_bytes: usize = changes.iter().map(TupleChange::bytes).sum();
         let mut tuples = RunWriter::with_capacity(count, self.bytes() + added_bytes);
@@ -58,17 +141,13 @@ impl Layer {
             let is_edited = self.tuples.name(index) == Some(&name);
             copied = index + usize::from(is_edited);
             let is_below = if is_edited { self.effects.get(index) != Some(&ADDS) } else { existed };
-            effects.push(match (&content, is_below) {
-                (None, false) => continue,
-                (None, true) => REMOVES,
-                (Some(_), true) => REPLACES,
-                (Some(_), false) => ADDS,
-            });
+            let Some(effect) = effect_of(content.is_some(), is_below) else { continue };
+            effects.push(effect);
             tuples.push(&name, &content.unwrap_or_default());
         }
         tuples.copy(&self.tuples, copied..self.tuples.len());
         effects.extend_from_slice(self.effects.get(copied..).unwrap_or_default());
-        Layer { tuples: tuples.finish(), effects: effects.into() }
+        Layer { tuples: tuples.finish(), effects: effects.into(), tombstones: self.tombstones.clone() }
     }
 
     /// The tuple that an edit writes; `None` if it removes the tuple.
@@ -94,9 +173,10 @@ impl Layer {
     /// Appends the layer with its length.
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
         put_length(out, self.bytes());
-        if !self.effects.is_empty() {
+        if self.bytes() > 0 {
             self.tuples.encode_into(out);
             out.extend_from_slice(&self.effects);
+            out.extend_from_slice(self.tombstones.encoded());
         }
     }
 
@@ -104,12 +184,11 @@ impl Layer {
     pub(crate) fn read(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<Layer> {
         let length = reader.count(1)?;
         let encoded = reader.take(length)?;
-        if !encoded.is_empty() && !has_one_effect_per_tuple(encoded) {
-            return None;
-        }
-        let mut rest = keep(encoded);
-        let tuples = TupleRun::split_from(&mut rest).unwrap_or_default();
-        Some(Layer { tuples, effects: rest })
+        let tombstones = if encoded.is_empty() { RangeTombstones::new() } else { read_tombstones(encoded)? };
+        let mut effects = keep(encoded);
+        let Some(tuples) = TupleRun::split_from(&mut effects) else { return Some(Layer::new()) };
+        effects.truncate(tuples.len());
+        Some(Layer { tuples, effects, tombstones })
     }
 }
 
@@ -119,7 +198,23 @@ impl TupleChange {
     }
 }
 
-fn has_one_effect_per_tuple(encoded: &[u8]) -> bool {
+/// `None` if neither this layer nor those below have the tuple, so that it needs no edit.
+fn effect_of(is_written: bool, is_below: bool) -> Option<u8> {
+    match (is_written, is_below) {
+        (false, false) => None,
+        (false, true) => Some(REMOVES),
+        (true, true) => Some(REPLACES),
+        (true, false) => Some(ADDS),
+    }
+}
+
+/// Checks that a layer has one effect per tuple and is not empty, and decodes the rest.
+fn read_tombstones(encoded: &[u8]) -> Option<RangeTombstones> {
     let mut reader = ByteReader::new(encoded);
-    TupleRun::skip(&mut reader).is_some_and(|count| count > 0 && count == reader.rest().len())
+    let count = TupleRun::skip(&mut reader)?;
+    reader.take(count)?;
+    match reader.rest() {
+        [] => (count > 0).then(RangeTombstones::new),
+        rest => RangeTombstones::decode(Bytes::copy_from_slice(rest)),
+    }
 }

@@ -9,7 +9,7 @@
 
 use crate::encoding::{ByteReader, put_length_prefixed};
 use alloc::vec::Vec;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use core::ops::Range;
 
 /// The least encoded size of a tuple, besides its name and content.
@@ -41,6 +41,17 @@ impl TupleRun {
         read_parts(reader).map(|(ends, _)| ends.len() / END_BYTES)
     }
 
+    /// Adds tuples that follow all others.
+    pub fn append(&mut self, added: RunWriter) {
+        let mut ends = BytesMut::from(core::mem::take(&mut self.ends));
+        let mut data = BytesMut::from(core::mem::take(&mut self.data));
+        for end in added.ends {
+            ends.extend_from_slice(&u32::from_le_bytes(end).wrapping_add(data.len() as u32).to_le_bytes());
+        }
+        data.extend_from_slice(&added.data);
+        *self = TupleRun { ends: ends.freeze(), data: data.freeze() };
+    }
+
     pub fn encode_into(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&(self.len() as u32).to_le_bytes());
         out.extend_from_slice(&self.ends);
@@ -53,6 +64,11 @@ impl TupleRun {
 
     pub fn len(&self) -> usize {
         self.ends.len() / END_BYTES
+    }
+
+    /// The size of all names and contents.
+    pub fn data_bytes(&self) -> usize {
+        (0..self.len()).map(|index| self.tuple(index)).map(|(name, content)| name.len() + content.len()).sum()
     }
 
     /// The name of a tuple; `None` past the last one.

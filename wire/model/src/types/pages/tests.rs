@@ -1,25 +1,44 @@
 //! Tests of paged collections, on one register and a map of pages.
 
 mod commands;
+mod drafts;
 mod equivalence;
 mod formats;
 mod lifecycle;
 mod limits;
+mod long_streams;
 mod streams;
+mod trims;
 
 use super::*;
 use crate::state::register::{
     Backing, Paging, ProposeStep, ProposingReplica, Register, Request, Room, Verdict,
 };
-use crate::types::operation::{Command, End, ListCommand, PageCommand, Reply};
+use crate::types::operation::{Command, End, Environment, ListCommand, PageCommand, Reply, Revision};
 use crate::{Hlc, KeyState, RequestId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 const NOW_MS: u64 = 1_000_000;
+const ENVIRONMENT: Environment = Environment {
+    next_revision: Revision(2),
+    now_ms: 0,
+    default_ttl_ms: None,
+    writer: 0,
+    value_bytes_max: 0,
+    can_page: true,
+};
 /// A few dozen elements make a tree of three levels.
-const TINY: PageSizes =
-    PageSizes { unpaged_bytes: 60, edits_bytes: 60, backlog_bytes: usize::MAX, page_bytes: 64 };
+const TINY: PageSizes = PageSizes {
+    unpaged_bytes: 60,
+    edits_bytes: 60,
+    backlog_bytes: usize::MAX,
+    page_bytes: 64,
+    extensions: None,
+};
+/// With them, a removal of a few elements leaves a range tombstone, and a few dozen get sizes.
+const TINY_EXTENSIONS: PageExtensions = PageExtensions { removal_bytes: 50, unsized_bytes: 600 };
+const EXTENDED: PageSizes = PageSizes { extensions: Some(TINY_EXTENSIONS), ..TINY };
 
 /// The only replica of a key. Every request starts without any page in memory.
 #[derive(Clone)]
@@ -110,6 +129,10 @@ impl Store {
             .filter_map(|page| self.pages.get(&page.id))
             .for_each(|page| pages.pinned.insert(page.clone()));
         pages
+    }
+
+    fn load_all(&self) -> Pages {
+        self.load(&Vec::from_iter(self.pages.values().map(Page::reference)))
     }
 
     /// Writes the pages of the pending flush, and returns the command that installs them.

@@ -3,11 +3,17 @@
 //! A read that lacks a page records a *fault*, and continues with an arbitrary result, so that one pass finds
 //! the missing pages of a whole batch. Invariant (I-70): the caller discards all results after a fault.
 
+mod by_name;
+mod measure;
+
+use super::PageExtensions;
 use super::layer::Layer;
 use super::loaded::Pages;
 use super::name::PageRef;
 use super::page::{Child, Page};
 use super::run::{TUPLE_OVERHEAD_BYTES, TupleRun};
+use super::tombstones::RangeTombstone;
+use super::twins::SCORES_START;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -27,11 +33,22 @@ pub struct BaseLayers<'a> {
     frozen: &'a Layer,
     pages: &'a Pages,
     faults: RefCell<BTreeSet<PageRef>>,
+    /// The newer forms that a write may leave.
+    pub(crate) extensions: Option<PageExtensions>,
+    /// The size by which a write may exceed the usual limit on a layer of edits.
+    pub(crate) extra_edits_bytes: usize,
 }
 
 impl<'a> BaseLayers<'a> {
     pub(crate) fn new(tree: Option<PageRef>, frozen: Option<&'a Layer>, pages: &'a Pages) -> BaseLayers<'a> {
-        BaseLayers { tree, frozen: frozen.unwrap_or(&NO_EDITS), pages, faults: RefCell::default() }
+        BaseLayers {
+            tree,
+            frozen: frozen.unwrap_or(&NO_EDITS),
+            pages,
+            faults: RefCell::default(),
+            extensions: None,
+            extra_edits_bytes: 0,
+        }
     }
 
     /// The pages that were missing. Unless there is none, every result is invalid.
@@ -92,6 +109,19 @@ struct Span<'a> {
     tuples_before: usize,
 }
 
+impl<'a> Span<'a> {
+    const WHOLE: Span<'static> = Span { from: &[], to: None, tuples_before: 0 };
+
+    /// The part of a branch's span that belongs to a child.
+    fn of_child(self, branch: &'a Page, child: &Child) -> Span<'a> {
+        Span {
+            from: if child.index == 0 { self.from } else { branch.tuples().tuple(child.index).0 },
+            to: branch.tuples().name(child.index + 1).or(self.to),
+            tuples_before: self.tuples_before + child.tuples_before,
+        }
+    }
+}
+
 /// A read of consecutive tuples in progress.
 struct Reading {
     wanted: Range<usize>,
@@ -117,43 +147,66 @@ impl<'a> VisibleTuples<'a> {
 
     /// The content of a tuple.
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
-        for layer in self.layers {
+        let unless_hidden = |(_, content): (Bytes, Bytes), depth| {
+            let is_hidden =
+                self.layers.iter().take(depth).any(|above| above.tombstones.hides(name, &content));
+            (!is_hidden).then_some(content)
+        };
+        for (depth, layer) in self.layers.iter().enumerate() {
             if let Some(index) = layer.tuples.find(name) {
-                return layer.written(index).map(|(_, content)| content);
+                return unless_hidden(layer.written(index)?, depth);
+            }
+            if layer.tombstones.covers(name) {
+                return None;
             }
         }
         let (leaf, _) = self.base.leaf_for(name)?;
-        Some(leaf.shared_tuple(leaf.find(name)?).1)
+        unless_hidden(leaf.shared_tuple(leaf.find(name)?), self.layers.len())
+    }
+
+    /// Whether a tombstone hides [twins](super::twins). The tuples by hash then have no ranks, and can only
+    /// be [read by name](VisibleTuples::read_by_name).
+    pub fn has_hidden_twins(&self) -> bool {
+        self.layers.iter().any(|layer| layer.tombstones.count_twins() > 0)
     }
 
     /// The number of tuples before a name.
     pub fn rank(&self, name: &[u8]) -> usize {
-        let in_tree =
-            self.base.leaf_for(name).map_or(0, |(leaf, tuples_before)| tuples_before + leaf.rank(name));
-        self.edited_rank(name, in_tree)
+        self.edited_rank(name, self.rank_in_tree(name))
+    }
+
+    /// The tombstone with which the upper layer hides these names.
+    pub fn tombstone(&self, names: Range<Bytes>, hides_twins: bool) -> RangeTombstone {
+        let below = VisibleTuples::new(&NO_EDITS, self.base);
+        RangeTombstone { ranks: below.rank(&names.start)..below.rank(&names.end), names, hides_twins }
     }
 
     /// The tuples with these indices. It stops after the tuple with which their encoded size exceeds
     /// `bytes_max`.
     pub fn read(&self, wanted: Range<usize>, bytes_max: usize) -> Vec<(Bytes, Bytes)> {
         let mut reading = Reading { wanted, bytes_left: Some(bytes_max), tuples: Vec::new() };
-        let whole = Span { from: &[], to: None, tuples_before: 0 };
         match self.base.tree {
-            Some(root) => self.read_page(root, whole, &mut reading),
-            None => self.read_leaf(&NO_TUPLES, whole, &mut reading),
+            Some(root) => self.read_page(root, Span::WHOLE, &mut reading),
+            None => self.read_leaf(&NO_TUPLES, Span::WHOLE, &mut reading),
         }
         reading.tuples
     }
 
+    fn rank_in_tree(&self, name: &[u8]) -> usize {
+        self.base.leaf_for(name).map_or(0, |(leaf, tuples_before)| tuples_before + leaf.rank(name))
+    }
+
     /// The rank of a name, given its rank in the tree.
     fn edited_rank(&self, name: &[u8], in_tree: usize) -> usize {
+        if self.has_hidden_twins() && name < SCORES_START {
+            return 0;
+        }
         let growth = self.growth.get_or_init(|| self.layers.map(Layer::running_growth));
-        let before = self
-            .layers
-            .iter()
-            .zip(growth)
-            .filter_map(|(layer, growth)| growth.get(layer.tuples.rank(name).checked_sub(1)?));
-        in_tree.saturating_add_signed(before.sum())
+        self.layers.iter().zip(growth).rev().fold(in_tree, |below, (layer, growth)| {
+            let added = layer.tuples.rank(name).checked_sub(1).and_then(|last| growth.get(last));
+            let hidden = layer.tombstones.count_hidden(0..below) + layer.tombstones.count_twins();
+            below.saturating_sub(hidden).saturating_add_signed(added.copied().unwrap_or(0))
+        })
     }
 
     /// The wanted indices within a span that has `tuples` tuples in the tree.
@@ -174,19 +227,28 @@ impl<'a> VisibleTuples<'a> {
         if reference.height == 0 {
             return self.read_leaf(page.tuples(), span, reading);
         }
-        let span_of = |child: &Child| Span {
-            from: if child.index == 0 { span.from } else { page.tuples().tuple(child.index).0 },
-            to: page.tuples().name(child.index + 1).or(span.to),
-            tuples_before: span.tuples_before + child.tuples_before,
-        };
-        let start_of = |span: Span<'_>| self.edited_rank(span.from, span.tuples_before);
-        let begun = page.children().partition_point(|child| start_of(span_of(child)) <= reading.wanted.start);
-        for child in page.children().iter().skip(begun.saturating_sub(1)) {
-            if reading.bytes_left.is_none() || start_of(span_of(child)) >= reading.wanted.end {
+        for child in self.children_within(page, span, reading.wanted.clone()) {
+            if reading.bytes_left.is_none() {
                 break;
             }
-            self.read_page(child.page, span_of(child), reading);
+            self.read_page(child.page, span.of_child(page, child), reading);
         }
+    }
+
+    /// The children of a branch that may have tuples with these indices.
+    fn children_within(
+        &self,
+        branch: &'a Page,
+        span: Span<'a>,
+        wanted: Range<usize>,
+    ) -> impl Iterator<Item = &'a Child> {
+        let start_of = move |child: &Child| {
+            let span = span.of_child(branch, child);
+            self.edited_rank(span.from, span.tuples_before)
+        };
+        let begun = branch.children().partition_point(|child| start_of(child) <= wanted.start);
+        let rest = branch.children().iter().skip(begun.saturating_sub(1));
+        rest.take_while(move |child| start_of(child) < wanted.end)
     }
 
     fn read_leaf(&self, leaf: &TupleRun, span: Span<'_>, reading: &mut Reading) {
@@ -204,16 +266,24 @@ impl<'a> VisibleTuples<'a> {
         let end = reading.tuples.len() + indices.len();
         while reading.tuples.len() < end && reading.bytes_left.is_some() {
             let Some(name) = cursors.iter().filter_map(Cursor::name).min() else { return };
-            let tuple = match cursors.each_mut().map(|cursor| cursor.pass(name)) {
-                [Some(index), _, _] => edits.written(index),
-                [None, Some(index), _] => frozen.written(index),
-                [None, None, index] => index.map(|index| leaf.shared_tuple(index)),
-            };
-            if let Some((name, content)) = tuple {
+            if let Some((name, content)) = self.pass(&mut cursors, name) {
                 reading.spend(TUPLE_OVERHEAD_BYTES + name.len() + content.len());
                 reading.tuples.push((name, content));
             }
         }
+    }
+
+    /// Advances the cursors of the two layers and of a leaf past a name. Returns its tuple, if it is visible.
+    fn pass(&self, cursors: &mut [Cursor<'_>; 3], name: &[u8]) -> Option<(Bytes, Bytes)> {
+        let [edits, frozen] = self.layers;
+        let [_, _, Cursor { run: leaf, .. }] = *cursors;
+        let is_hidden = |layer: &Layer, (_, content): &(Bytes, Bytes)| layer.tombstones.hides(name, content);
+        let below = match cursors.each_mut().map(|cursor| cursor.pass(name)) {
+            [Some(index), _, _] => return edits.written(index),
+            [None, Some(index), _] => frozen.written(index),
+            [None, None, index] => Some(leaf.shared_tuple(index?)).filter(|it| !is_hidden(frozen, it)),
+        };
+        below.filter(|it| !is_hidden(edits, it))
     }
 }
 

@@ -41,7 +41,7 @@ impl Size {
         if !self.is_linearizable && self.bytes > MERGED_BYTES_MAX {
             return Err(needs_linearizable());
         }
-        if self.bytes > PAGED_BYTES_MAX {
+        if self.bytes > PAGED_BYTES_MAX && kind != Kind::Stream {
             return Err(ReadError::Refused(format!("the collection exceeds {} GiB", PAGED_BYTES_MAX >> 30)));
         }
         Ok(())

@@ -6,6 +6,7 @@
 use super::{ProposingReplica, Request, Room, Verdict};
 use crate::state::register::kept::KeptResult;
 use crate::state::register::{ASKING_MS_MAX, KEPT_BYTES_MAX, Proposal};
+use crate::types::operation::EDITS_BYTES_MAX;
 
 impl Proposal {
     /// Removes the replies that a batch confirms, and those that have expired.
@@ -59,7 +60,7 @@ impl Proposal {
         Verdict::NoRoomForAnyAttempt
     }
 
-    /// Whether a write must wait until replies have been confirmed.
+    /// Whether a write must wait until replies have been confirmed, or until a large flush has ended.
     pub(super) fn must_withhold(&self, request: &Request) -> bool {
         // Others wait for its lock. No reply has been added since that was taken.
         if request.is_follow_up() {
@@ -67,12 +68,11 @@ impl Proposal {
         }
         let kept_bytes = self.kept.as_ref().map_or(0, |kept| kept.bytes());
         if request.keeping().is_none() {
-            return kept_bytes >= KEPT_BYTES_MAX;
+            // The edits of a large transaction leave no room for a new value and a draft (I-356).
+            return kept_bytes >= KEPT_BYTES_MAX || self.frozen_bytes() > EDITS_BYTES_MAX;
         }
         // The largest reply would not fit a frame beside two full layers of edits (I-278).
-        let frozen = self.backing.as_ref().and_then(|backing| backing.frozen.as_ref());
-        let frozen_bytes = frozen.map_or(0, |frozen| frozen.edits.bytes());
-        kept_bytes + frozen_bytes >= KEPT_BYTES_MAX
+        kept_bytes + self.frozen_bytes() >= KEPT_BYTES_MAX
             || self.kept.as_ref().is_some_and(|kept| kept.is_share_full(request))
     }
 }

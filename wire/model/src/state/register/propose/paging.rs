@@ -7,7 +7,9 @@
 use super::{Batch, Request};
 use crate::hlc::Hlc;
 use crate::state::register::{Proposal, RETIRED_MAX};
-use crate::types::operation::{Command, Entry, PageCommand, Paged, Reply, Revision, Value};
+use crate::types::operation::{
+    Command, DRAFT_EXTRA_BYTES, Entry, PageCommand, Paged, Reply, Revision, Value,
+};
 use crate::types::pages::{FlushId, FrozenEdits};
 use alloc::boxed::Box;
 use bytes::Bytes;
@@ -87,6 +89,21 @@ impl Proposal {
         self.has_pending_upkeep() && self.entry.as_ref().is_some_and(|entry| is_large(&entry.value))
     }
 
+    /// The size by which a draft may exceed the usual limit on edits, and still fit a frame (I-356).
+    pub(super) fn extra_draft_bytes(&self, batch: &Batch<'_>) -> usize {
+        if batch.paging.sizes.is_none_or(|sizes| sizes.extensions.is_none()) {
+            return 0;
+        }
+        let value_bytes = self.entry.as_ref().map_or(0, |entry| entry.value.stored_bytes());
+        DRAFT_EXTRA_BYTES.saturating_sub(value_bytes + self.frozen_bytes())
+    }
+
+    /// The size of the edits of the pending flush.
+    pub(super) fn frozen_bytes(&self) -> usize {
+        let frozen = self.backing.as_ref().and_then(|backing| backing.frozen.as_ref());
+        frozen.map_or(0, |frozen| frozen.edits.bytes())
+    }
+
     /// Whether a flush or a sweep is pending.
     pub(super) fn has_pending_upkeep(&self) -> bool {
         self.backing.as_ref().is_some_and(|backing| backing.pending_since_ms().is_some())
@@ -125,8 +142,9 @@ impl Proposal {
         };
         // A proposal freezes at most once, since a flush begins only after the decision.
         let flush = FlushId([self.id.ballot.time.0, self.id.ballot.owner, self.id.seq]);
+        let records_sizes = sizes.extensions.is_some_and(|it| value.payload_bytes() > it.unsized_bytes);
         self.backing.get_or_insert_default().frozen =
-            Some(FrozenEdits { flush, time_ms, page_bytes: sizes.page_bytes, edits });
+            Some(FrozenEdits { flush, time_ms, page_bytes: sizes.page_bytes, records_sizes, edits });
     }
 
     /// Random choices in a paged value do not depend on the time, so each proposal needs its own seed.

@@ -101,7 +101,7 @@ fn check_whole(collection: &Collection, environment: &Environment) -> Result<(),
     let kind = collection.kind();
     // A client's positions may be shorter than those that replace them.
     let position_bytes = if kind == Kind::List { collection.len() * position::STEP_BYTES_MAX } else { 0 };
-    if collection.payload_bytes() + position_bytes > Collection::pageable_bytes_max(kind) {
+    if collection.payload_bytes() + position_bytes > Collection::pageable_bytes_max(kind, 0) {
         return Err(Rejection::TooManyElements);
     }
     collection.iter().try_for_each(|(name, content)| Collection::check_element(kind, name, content))

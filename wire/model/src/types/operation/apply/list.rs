@@ -1,8 +1,10 @@
 //! Commands on lists.
 
 use super::source::{Elements, EvaluatedKey};
+use super::view::Trimmed;
 use super::{Environment, Outcome, elements, integer, key, signed, size, unchanged};
-use crate::types::operation::{End, Kind, ListCommand, Rejection, Reply, position};
+use crate::types::operation::{Edits, End, Kind, ListCommand, Rejection, Reply, position};
+use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
@@ -42,15 +44,7 @@ pub(super) fn apply(command: &ListCommand, source: EvaluatedKey<'_>, environment
             Ok((integer(edits.len()), edits))
         }
         ListCommand::Trim(first, last) => {
-            let kept = elements::indices(*first, *last, list.len());
-            if kept.is_empty() && matches!(list, Elements::Paged(_)) {
-                return Ok((Reply::Done, key::delete()));
-            }
-            let removed = [list.range(0..kept.start), list.range(kept.end..list.len())];
-            Ok((
-                Reply::Done,
-                elements::removals(list, removed.iter().flatten().map(|(position, _)| position)),
-            ))
+            Ok((Reply::Done, trim(list, elements::indices(*first, *last, list.len()))))
         }
         ListCommand::Range(first, last) => {
             let items = list.range(elements::indices(*first, *last, list.len()));
@@ -72,6 +66,26 @@ pub(super) fn apply(command: &ListCommand, source: EvaluatedKey<'_>, environment
             Ok((Reply::Items(items), elements::removals(list, &positions)))
         }
     }
+}
+
+/// The edits that keep only the items with these indices.
+fn trim(list: Elements<'_>, kept: Range<usize>) -> Edits {
+    if let Elements::Paged(view) = list {
+        if kept.is_empty() {
+            return key::delete();
+        }
+        let ends = || {
+            vec![
+                Trimmed::Front { least: Bytes::new(), indices: 0..kept.start },
+                Trimmed::Back { after: position::AFTER_ALL.into(), indices: kept.end..list.len() },
+            ]
+        };
+        if let Some(edits) = view.trim(ends, 0) {
+            return edits.into();
+        }
+    }
+    let removed = [list.range(0..kept.start), list.range(kept.end..list.len())];
+    elements::removals(list, removed.iter().flatten().map(|(position, _)| position))
 }
 
 /// The elements at these distances from one end, nearest first.

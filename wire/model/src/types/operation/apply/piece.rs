@@ -7,12 +7,17 @@ use super::source::{Elements, EvaluatedKey};
 use super::view::PagedView;
 use super::{Environment, Outcome, evaluate, size, stream, unchanged};
 use crate::group::successor;
-use crate::types::operation::paged::{element_tuple, hash_prefix, keeps_names, name_hash};
+use crate::types::operation::paged::{element_of, element_tuple, hash_prefix, keeps_names, name_hash};
 use crate::types::operation::{
-    Bookmark, Entry, Image, Kind, Paged, Piece, PieceCommand, Rejection, Reply, Summary, Value,
+    Bookmark, Entry, Image, Kind, Paged, Piece, PieceCommand, READ_BYTES_MAX, Rejection, Reply, Summary,
+    Value,
 };
+use crate::types::pages::twins::SCORES_START;
 use crate::types::pages::{BaseLayers, Pages};
 use alloc::boxed::Box;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::ops::Range;
 
 /// A piece ends with the element that takes it beyond about this size.
 const PIECE_BYTES: usize = 512 << 10;
@@ -46,13 +51,16 @@ pub(super) fn apply(command: &PieceCommand, source: EvaluatedKey<'_>, environmen
             let Value::Collection(collection) = &entry.value else { return Err(Rejection::WrongType) };
             let pages = Pages::default();
             let base = BaseLayers::new(None, None, &pages);
-            read(entry, &PagedView::new(&Paged::of(collection), &base), bookmark.as_ref())
+            read(entry, &PagedView::new(&Paged::of(collection), &base, READ_BYTES_MAX), bookmark.as_ref())
         }
         _ => evaluate(&command.unpaged(), source, environment),
     }
 }
 
 fn scan(view: &PagedView<'_>, cursor: u64, count: usize) -> Reply {
+    if view.tuples.has_hidden_twins() {
+        return scan_by_name(view, cursor, count);
+    }
     let length = view.paged.length;
     let start = view.tuples.rank(&hash_prefix(cursor));
     let mut elements = view.leading(start..start.saturating_add(count.max(1)).min(length), PIECE_BYTES);
@@ -67,6 +75,9 @@ fn scan(view: &PagedView<'_>, cursor: u64, count: usize) -> Reply {
 }
 
 fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Outcome {
+    if view.tuples.has_hidden_twins() {
+        return read_by_name(entry, view, bookmark);
+    }
     let Paged { kind, length, .. } = *view.paged;
     let rank_after = |name| view.tuples.rank(&successor(&element_tuple(kind, name)));
     let mut unread = match bookmark {
@@ -83,10 +94,7 @@ fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Out
         unread.end = unread.end.min(length.saturating_sub(1));
     }
     let mut elements = view.leading(unread.clone(), PIECE_BYTES);
-    // A huge element gets a piece of its own, so that one command can write any piece.
-    if elements.len() > 1 {
-        elements.pop_if(|(name, content)| name.len() + content.len() > PIECE_BYTES);
-    }
+    defer_huge_element(&mut elements);
     let next = match elements.last() {
         Some((after, _)) if elements.len() < unread.len() => {
             view.at(unread.end - 1).map(|(through, _)| Bookmark { kind, after: after.clone(), through })
@@ -96,6 +104,67 @@ fn read(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Out
     if kind == Kind::Stream && next.is_none() {
         elements.push(stream::closing_header(Elements::Paged(view), unread.end));
     }
+    unchanged(Reply::Piece(Box::new(Piece {
+        elements: view.collect(elements),
+        summary: Summary::of(entry),
+        next,
+    })))
+}
+
+/// A huge element gets a piece of its own, so that one command can write any piece. Returns whether the last
+/// element was removed for that reason.
+fn defer_huge_element(elements: &mut Vec<(Bytes, Bytes)>) -> bool {
+    elements.len() > 1
+        && elements.pop_if(|(name, content)| name.len() + content.len() > PIECE_BYTES).is_some()
+}
+
+/// The first members of a sorted set whose tuples by hash have these names, and whether more may follow.
+fn members_by_name(
+    view: &PagedView<'_>,
+    names: Range<&[u8]>,
+    count_max: usize,
+    bytes_max: usize,
+) -> (Vec<(Bytes, Bytes)>, bool) {
+    let (tuples, is_cut) = view.tuples.read_by_name(names, count_max, bytes_max);
+    (tuples.into_iter().map(|tuple| element_of(view.paged.kind, tuple)).collect(), is_cut)
+}
+
+/// Like [`scan`], in a sorted set whose tuples by hash have no ranks.
+fn scan_by_name(view: &PagedView<'_>, cursor: u64, count: usize) -> Reply {
+    let unread = &hash_prefix(cursor)[..]..SCORES_START;
+    let (mut elements, is_cut) = members_by_name(view, unread, count.max(1), PIECE_BYTES);
+    let mut cursor = 0;
+    if let Some((last, _)) = elements.last().filter(|_| is_cut) {
+        cursor = name_hash(last) + 1;
+        // A cursor cannot separate the elements with one hash.
+        let after = successor(&element_tuple(view.paged.kind, last));
+        elements
+            .extend(members_by_name(view, &after[..]..&hash_prefix(cursor)[..], usize::MAX, usize::MAX).0);
+    }
+    Reply::Scanned { elements: view.collect(elements), cursor }
+}
+
+/// Like [`read`], in a sorted set whose tuples by hash have no ranks.
+fn read_by_name(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>) -> Outcome {
+    let kind = view.paged.kind;
+    let after = |member: &Bytes| successor(&element_tuple(kind, member));
+    let through = match bookmark {
+        Some(bookmark) if bookmark.kind != kind => return Err(Rejection::WrongType),
+        Some(bookmark) => bookmark.through.clone(),
+        None => {
+            element_of(kind, (view.tuples.last_stored_before(SCORES_START).unwrap_or_default(), Bytes::new()))
+                .0
+        }
+    };
+    if view.tuples.base().has_faults() {
+        return unchanged(Reply::Nil);
+    }
+    let first = bookmark.map(|bookmark| after(&bookmark.after)).unwrap_or_default();
+    let (mut elements, is_cut) =
+        members_by_name(view, &first[..]..&after(&through)[..], usize::MAX, PIECE_BYTES);
+    let has_more = defer_huge_element(&mut elements) || is_cut;
+    let next =
+        elements.last().filter(|_| has_more).map(|(last, _)| Bookmark { kind, after: last.clone(), through });
     unchanged(Reply::Piece(Box::new(Piece {
         elements: view.collect(elements),
         summary: Summary::of(entry),

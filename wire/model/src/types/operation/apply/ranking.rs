@@ -3,8 +3,9 @@
 use super::elements::indices;
 use super::view::PagedView;
 use crate::group::successor;
-use crate::types::operation::paged::{score_order, score_tuple};
+use crate::types::operation::paged::score_order;
 use crate::types::operation::{Bound, End, MemberRange, Score};
+use crate::types::pages::twins::score_tuple;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;

@@ -52,9 +52,14 @@ pub(super) fn apply(
         SortedSetCommand::Remove(members) => elements::remove_named(set, members),
         SortedSetCommand::RemoveRange(range) => {
             if let Elements::Paged(view) = set
-                && (Ranking { view, from: End::Front }).ranks(range) == Some(0..set.len())
+                && let Some(ranks) = (Ranking { view, from: End::Front }).ranks(range)
             {
-                return Ok((integer(set.len()), key::delete()));
+                if ranks == (0..set.len()) {
+                    return Ok((integer(set.len()), key::delete()));
+                }
+                if let Some(edits) = view.remove_ranks(ranks.clone()) {
+                    return Ok((integer(ranks.len()), edits.into()));
+                }
             }
             let removed = select(set, range, End::Front, 0, usize::MAX);
             Ok((integer(removed.len()), removals(&removed)))

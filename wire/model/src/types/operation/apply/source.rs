@@ -3,7 +3,7 @@
 use super::REPLY_BYTES_MAX;
 use super::view::PagedView;
 use crate::types::operation::{
-    COLLECTION_BYTES_MAX, Collection, Entry, Kind, PAGED_BYTES_MAX, READ_BYTES_MAX, Rejection, Value,
+    COLLECTION_BYTES_MAX, Collection, Entry, Kind, READ_BYTES_MAX, Rejection, Value,
 };
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
@@ -18,12 +18,14 @@ pub(super) struct EvaluatedKey<'a> {
     pub view: Option<&'a PagedView<'a>>,
     /// See [`Environment::can_page`](super::Environment::can_page).
     pub can_page: bool,
+    /// The size by which the edits of the collection may exceed their usual limit, once it is paged.
+    pub extra_bytes: usize,
 }
 
 /// The elements of a collection. Their indices have the order of a list or a stream, and otherwise any.
 #[derive(Clone, Copy)]
 pub(super) enum Elements<'a> {
-    Unpaged { collection: &'a Collection, can_page: bool },
+    Unpaged { collection: &'a Collection, can_page: bool, extra_bytes: usize },
     Paged(&'a PagedView<'a>),
 }
 
@@ -37,7 +39,8 @@ impl<'a> EvaluatedKey<'a> {
             Collection::new(Kind::List),
             Collection::new(Kind::Stream),
         ];
-        let unpaged = |collection| Elements::Unpaged { collection, can_page: self.can_page };
+        let EvaluatedKey { can_page, extra_bytes, .. } = self;
+        let unpaged = |collection| Elements::Unpaged { collection, can_page, extra_bytes };
         let elements = match self.entry.map(|entry| &entry.value) {
             None => EMPTY.iter().find(|empty| empty.kind() == kind).map(unpaged),
             Some(Value::Collection(collection)) => Some(unpaged(collection)),
@@ -96,10 +99,10 @@ impl<'a> Elements<'a> {
             Elements::Unpaged { can_page: false, .. } => {
                 (COLLECTION_BYTES_MAX, Rejection::CollectionTooLarge)
             }
-            Elements::Unpaged { can_page: true, .. } => {
-                (Collection::pageable_bytes_max(self.kind()), Rejection::TooManyElements)
+            Elements::Unpaged { can_page: true, extra_bytes, .. } => {
+                (Collection::pageable_bytes_max(self.kind(), extra_bytes), Rejection::TooManyElements)
             }
-            Elements::Paged(_) => (PAGED_BYTES_MAX, Rejection::PagedTooLarge),
+            Elements::Paged(view) => (view.payload_bytes_max(), Rejection::PagedTooLarge),
         };
         if new_bytes > limit.max(self.payload_bytes()) { Err(rejection) } else { Ok(()) }
     }

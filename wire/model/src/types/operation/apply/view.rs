@@ -2,17 +2,31 @@
 //!
 //! Invariant (I-70): a command that exceeds its budget gets incomplete results, and is then rejected.
 
+use crate::group::successor;
 use crate::types::operation::collection::element_bytes;
-use crate::types::operation::paged::{element_of, element_tuple};
-use crate::types::operation::{COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Paged, READ_BYTES_MAX};
+use crate::types::operation::paged::{STREAM_BYTES_MAX, element_of, element_tuple};
+use crate::types::operation::{
+    COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Edit, Kind, PAGED_BYTES_MAX, Paged, RemovedRange,
+};
+use crate::types::pages::twins::SCORE_PREFIX_BYTES;
 use crate::types::pages::{BaseLayers, VisibleTuples};
+use alloc::boxed::Box;
+use alloc::vec;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cell::Cell;
 use core::ops::Range;
 
+/// Most bytes of elements that a command removes from a sorted set as a range. It loads their tuples by score
+/// to measure them, which must fit the limit on the pages of a request.
+const RANKS_BYTES_MAX: usize = 72 << 20;
+/// A removal that names each member may load a leaf for each. This many still fit that limit.
+const SCATTERED_MEMBERS_MAX: usize = 6_000;
+/// All leaves of a sorted set of this size fit that limit.
+const SCATTERED_BYTES_MAX: usize = 32 << 20;
+
 /// The elements have the indices from 0, in the order of their tuples. In a sorted set they then repeat, in
-/// the order of their scores.
+/// the order of their scores. While it has hidden twins, the first indices have that order too.
 pub(super) struct PagedView<'a> {
     pub paged: &'a Paged,
     pub tuples: VisibleTuples<'a>,
@@ -20,17 +34,39 @@ pub(super) struct PagedView<'a> {
     bytes_left: Cell<Option<usize>>,
 }
 
+/// Consecutive elements of a list or a stream, up to one of its ends. The tombstones at one end all reach
+/// that end, and so join into one.
+pub(super) enum Trimmed {
+    /// The elements from the least name on, which have these indices.
+    Front { least: Bytes, indices: Range<usize> },
+    /// The elements before a name, which have these indices.
+    Back { after: Bytes, indices: Range<usize> },
+}
+
+impl Trimmed {
+    fn indices(&self) -> &Range<usize> {
+        let (Trimmed::Front { indices, .. } | Trimmed::Back { indices, .. }) = self;
+        indices
+    }
+}
+
 impl<'a> PagedView<'a> {
-    pub fn new(paged: &'a Paged, base: &'a BaseLayers<'a>) -> PagedView<'a> {
+    pub fn new(paged: &'a Paged, base: &'a BaseLayers<'a>, read_bytes_max: usize) -> PagedView<'a> {
         PagedView {
             paged,
             tuples: VisibleTuples::new(&paged.edits, base),
-            bytes_left: Cell::new(Some(READ_BYTES_MAX)),
+            bytes_left: Cell::new(Some(read_bytes_max)),
         }
     }
 
     pub fn is_over_budget(&self) -> bool {
         self.bytes_left.get().is_none()
+    }
+
+    /// The size to which a command may grow the collection.
+    pub fn payload_bytes_max(&self) -> usize {
+        let is_unbounded = self.paged.kind == Kind::Stream && self.tuples.base().extensions.is_some();
+        if is_unbounded { STREAM_BYTES_MAX } else { PAGED_BYTES_MAX }
     }
 
     pub fn get(&self, name: &[u8]) -> Option<Bytes> {
@@ -40,7 +76,9 @@ impl<'a> PagedView<'a> {
     /// The first of these elements, until they exceed about `bytes_max`. They do not count towards the
     /// budget.
     pub fn leading(&self, indices: Range<usize>, bytes_max: usize) -> Vec<(Bytes, Bytes)> {
-        let tuples = self.tuples.read(indices, bytes_max);
+        let length = self.paged.length;
+        let offset = if indices.start < length && self.tuples.has_hidden_twins() { length } else { 0 };
+        let tuples = self.tuples.read(indices.start + offset..indices.end + offset, bytes_max);
         tuples.into_iter().map(|tuple| element_of(self.paged.kind, tuple)).collect()
     }
 
@@ -56,6 +94,70 @@ impl<'a> PagedView<'a> {
         let bytes = elements.iter().map(|(name, content)| element_bytes(name, content)).sum();
         self.bytes_left.set(bytes_left.checked_sub(bytes));
         elements
+    }
+
+    /// The edits of a trim that is too large to name each element, beside an addition of `added_bytes`.
+    /// `None` if it is smaller, or if range tombstones are not allowed yet.
+    pub fn trim(&self, ends: impl FnOnce() -> Vec<Trimmed>, added_bytes: usize) -> Option<Vec<Edit>> {
+        let bytes_max = self.removal_bytes()?.saturating_sub(added_bytes);
+        if self.paged.payload_bytes <= bytes_max {
+            return None;
+        }
+        // Indices are wrong after a fault, and the pages at them would be loaded in vain.
+        if self.tuples.base().has_faults() {
+            return Some(Vec::new());
+        }
+        let measure = |end: Trimmed| {
+            let overhead_bytes = end.indices().len() * ELEMENT_OVERHEAD_BYTES;
+            (self.tuples.data_bytes(end.indices().clone()).saturating_add(overhead_bytes), end)
+        };
+        let ends: Vec<_> = ends().into_iter().filter(|end| !end.indices().is_empty()).map(measure).collect();
+        let bytes = ends.iter().map(|(bytes, _)| *bytes).fold(0, usize::saturating_add);
+        let removals = ends.into_iter().filter_map(|(bytes, end)| self.removal(end, bytes));
+        (bytes > bytes_max || self.tuples.base().has_faults()).then(|| removals.collect())
+    }
+
+    /// Like [`PagedView::trim`], for the members of a sorted set with these ranks. `None` also if they are
+    /// too large even for a range tombstone.
+    pub fn remove_ranks(&self, ranks: Range<usize>) -> Option<Vec<Edit>> {
+        // Each member would take two edits.
+        let named_bytes_max = self.removal_bytes()? / 2;
+        if ranks.is_empty() || self.paged.payload_bytes <= named_bytes_max {
+            return None;
+        }
+        if self.tuples.base().has_faults() {
+            return Some(Vec::new());
+        }
+        let count = ranks.len();
+        let indices = self.paged.length + ranks.start..self.paged.length + ranks.end;
+        let overhead_bytes = count * (ELEMENT_OVERHEAD_BYTES + size_of::<f64>() - SCORE_PREFIX_BYTES);
+        let data_bytes_max = RANKS_BYTES_MAX.checked_sub(overhead_bytes)?;
+        let payload_bytes = self.tuples.data_bytes_up_to(indices.clone(), data_bytes_max) + overhead_bytes;
+        if self.tuples.base().has_faults() {
+            return Some(Vec::new());
+        }
+        let is_scattered = count > SCATTERED_MEMBERS_MAX && self.paged.payload_bytes > SCATTERED_BYTES_MAX;
+        if payload_bytes > RANKS_BYTES_MAX || (payload_bytes <= named_bytes_max && !is_scattered) {
+            return None;
+        }
+        let name_at = |index| self.tuples.read(index..index + 1, 0).pop().map(|(name, _)| name);
+        let names = name_at(indices.start)?..successor(&name_at(indices.end - 1)?);
+        Some(vec![Edit::RemoveRange(Box::new(RemovedRange { names, count, payload_bytes }))])
+    }
+
+    /// The size beyond which a removal leaves a range tombstone; `None` if it cannot.
+    fn removal_bytes(&self) -> Option<usize> {
+        let extensions = self.tuples.base().extensions?;
+        self.paged.edits.has_room_for_tombstone().then_some(extensions.removal_bytes)
+    }
+
+    fn removal(&self, end: Trimmed, payload_bytes: usize) -> Option<Edit> {
+        let count = end.indices().len();
+        let names = match end {
+            Trimmed::Front { least, indices } => least..successor(&self.at(indices.end - 1)?.0),
+            Trimmed::Back { after, indices } => self.at(indices.start)?.0..after,
+        };
+        Some(Edit::RemoveRange(Box::new(RemovedRange { names, count, payload_bytes })))
     }
 
     /// The rest of the budget. Exceeds it if this many distinct elements cannot fit, without reading them.

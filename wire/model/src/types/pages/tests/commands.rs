@@ -105,7 +105,8 @@ impl Random {
             14..17 => ListCommand::Set { index: self.index(), item: self.name() },
             17..21 => ListCommand::Remove { item: self.name(), count: self.pick(&[0, 1, -1, 2, i64::MIN]) },
             21 => ListCommand::Trim(self.index(), self.index()),
-            22..27 => ListCommand::Range(self.index(), self.index()),
+            22..24 => ListCommand::Trim(self.below(9) as i64, -1 - self.below(9) as i64),
+            24..27 => ListCommand::Range(self.index(), self.index()),
             27 => ListCommand::Length,
             28..31 => ListCommand::Get(self.index()),
             31..35 => ListCommand::Find {

@@ -43,7 +43,7 @@ fn add(numbers: std::ops::Range<u32>) -> Command {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 120,
+        cases: 200,
         max_shrink_iters: 0,
         failure_persistence: None,
         ..ProptestConfig::default()
@@ -53,7 +53,8 @@ proptest! {
     fn paged_collection_equals_an_unpaged_one(seed: u64, kind in 0..5_usize, page_bytes in 1..400_usize) {
         let kind = [Kind::List, Kind::Map, Kind::Set, Kind::SortedSet, Kind::Stream][kind];
         let mut random = Random::new(seed);
-        let mut paged = Store::new(PageSizes { page_bytes, ..TINY });
+        let sizes = if random.below(4) == 0 { TINY } else { EXTENDED };
+        let mut paged = Store::new(PageSizes { page_bytes, ..sizes });
         let mut plain = Store::new(None);
         let mut outdated = Backing::default();
         let mut installs = Vec::new();
@@ -63,6 +64,10 @@ proptest! {
             prop_assert_eq!(comparable(paged.propose(commands.clone())), expected, "{:?}", commands);
             let size = |store: &Store| store.register.entry().map(|entry| entry.value.payload_bytes());
             prop_assert_eq!(size(&paged), size(&plain));
+            if kind == Kind::SortedSet && paged.register.pending().is_none() && paged.has_range_tombstones() {
+                let Value::Collection(set) = &plain.register.entry().unwrap().value else { panic!() };
+                prop_assert_eq!(paged.scanned_members(), Vec::from_iter(set.names().cloned()));
+            }
             match random.below(12) {
                 0..3 => paged.flush(),
                 3 => installs.extend(paged.write_pages()),

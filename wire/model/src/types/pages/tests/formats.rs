@@ -34,6 +34,21 @@ fn samples() -> [Store; 2] {
     [sample(|number| push(number..number + 1, 1), pop(1)), sample(add, lowest)]
 }
 
+/// Collections with the extensions, whose frozen edits and edits have range tombstones.
+fn extended_samples() -> Vec<Store> {
+    let mut list = Store::new(PageSizes { edits_bytes: 1, page_bytes: 130, ..EXTENDED });
+    list.run(push(0..24, 8));
+    list.flush();
+    list.run(Command::List(ListCommand::Trim(3, -4)));
+    list.run(Command::List(ListCommand::Trim(3, -1)));
+    let mut set = Store::new(list.sizes);
+    set.run(trims::add_members(0..8, 1));
+    set.flush();
+    set.run(trims::remove_ranks(1, 2));
+    set.run(trims::remove_ranks(3, 4));
+    vec![list, set]
+}
+
 /// An absent key, an expiring string, and the paged samples.
 fn images() -> Vec<Image> {
     let string = Entry { value: Value::Bytes("text".into()), revision: Revision(1), expires_at_ms: Some(2) };
@@ -44,7 +59,7 @@ fn images() -> Vec<Image> {
 
 #[test]
 fn damaged_images_are_refused_or_differ() {
-    for image in images() {
+    for image in images().into_iter().chain(extended_samples().iter().map(|store| store.register.guess())) {
         let content = image.decode().unwrap();
         let encoded = postcard::to_allocvec(&image).unwrap();
         for at in 0..encoded.len() {
@@ -94,6 +109,12 @@ fn pages_and_their_registers_have_their_golden_bytes() {
     }
     text += &line("stream", &postcard::to_allocvec(&streams::sample()).unwrap());
     text += &line("stream", streams::sample().to_json().as_bytes());
+    for store in extended_samples() {
+        assert!(store.has_range_tombstones());
+        text += &line("page", store.pages[&store.backing().tree.unwrap().id].encoded());
+        text += &line("image", &postcard::to_allocvec(&store.register.guess()).unwrap());
+        text += &line("key_state", &KeyState::from(store.register).encode());
+    }
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/types/pages/tests/golden.txt");
     if std::env::var_os("UPDATE").is_some() {
         std::fs::write(path, &text).unwrap();
@@ -103,7 +124,7 @@ fn pages_and_their_registers_have_their_golden_bytes() {
 
 #[test]
 fn damaged_encodings_are_refused_or_canonical() {
-    for store in samples() {
+    for store in samples().into_iter().chain(extended_samples()) {
         let state = KeyState::from(store.register);
         let encoded = state.encode();
         let stripped = state.without_values();

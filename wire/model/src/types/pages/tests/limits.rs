@@ -21,8 +21,7 @@ fn commands_beyond_their_budget_are_rejected_and_change_nothing() {
     let before = store.register.entry().cloned().unwrap();
     assert_eq!((store.run(Command::Get), store.loaded), (TOO_MANY, 0));
     // A command may read 167 of these items, and add 178.
-    let ranges = [ListCommand::Range(0, 167), ListCommand::Trim(0, 1)].map(Command::List);
-    for command in [search, pop(168), push(0..179, 100_000)].into_iter().chain(ranges) {
+    for command in [search, pop(168), push(0..179, 100_000), Command::List(ListCommand::Range(0, 167))] {
         assert!(store.run(command) == TOO_MANY && store.loaded < 200);
     }
     assert_eq!(store.run(Command::Piece(PieceCommand::ReadUpTo(1))), Reply::Summary(Summary::of(&before)));
@@ -54,7 +53,7 @@ fn copies_have_a_lower_limit_than_reads_and_removals() {
 
 #[test]
 fn removal_leaves_no_more_edits_than_a_register_can_hold() {
-    let mut store = Store::new(PageSizes::default());
+    let mut store = Store::new(PageSizes { extensions: None, ..PageSizes::default() });
     let member = |number: u8| (Bytes::from(vec![number; 100_000]), Score::new(number.into()).unwrap());
     for first in [0, 40, 80] {
         store.run(Command::SortedSet(SortedSetCommand::Add {
@@ -130,17 +129,9 @@ fn collection_grows_exactly_to_its_limit() {
     let mut paged = Paged::of(&Collection::list(["item".into()]));
     paged.payload_bytes = PAGED_BYTES_MAX - 100;
     let entry = Entry { value: Value::Paged(Box::new(paged)), revision: Revision(1), expires_at_ms: None };
-    let environment = Environment {
-        next_revision: Revision(2),
-        now_ms: 0,
-        default_ttl_ms: None,
-        writer: 0,
-        value_bytes_max: 0,
-        can_page: true,
-    };
     let pages = Pages::default();
     let run =
-        |command| apply_over(&command, Some(&entry), &BaseLayers::new(None, None, &pages), &environment).0;
+        |command| apply_over(&command, Some(&entry), &BaseLayers::new(None, None, &pages), &ENVIRONMENT).0;
     assert_eq!(run(push(0..1, 78)), Reply::Integer(2));
     assert_eq!(run(push(0..1, 79)), Reply::Rejected(Rejection::PagedTooLarge));
 }

@@ -23,19 +23,19 @@ pub(super) fn write(stream: Collection) -> Command {
     Command::Key(KeyCommand::Write { value: Value::Collection(stream), expiry: Expiry::Never })
 }
 
-fn id(ms: u64) -> StreamId {
+pub(super) fn id(ms: u64) -> StreamId {
     StreamId { ms, seq: 0 }
 }
 
-fn fields(bytes: usize) -> Vec<(Bytes, Bytes)> {
+pub(super) fn fields(bytes: usize) -> Vec<(Bytes, Bytes)> {
     vec![("f".into(), vec![b'v'; bytes].into())]
 }
 
-fn add(id: NewStreamId, trim: Option<StreamTrim>) -> StreamCommand {
+pub(super) fn add(id: NewStreamId, trim: Option<StreamTrim>) -> StreamCommand {
     StreamCommand::Add { id, fields: fields(1), creates_key: true, trim }
 }
 
-fn keep(length: u64, approximate_limit: Option<u64>) -> StreamTrim {
+pub(super) fn keep(length: u64, approximate_limit: Option<u64>) -> StreamTrim {
     StreamTrim { keep: TrimThreshold::MaxLength(length), approximate_limit }
 }
 
@@ -64,7 +64,7 @@ fn at(at_ms: u64, command: StreamCommand) -> Command {
 }
 
 /// A stream with the IDs from 1 to `length`, which are all new to the group `g`.
-fn filled(sizes: PageSizes, length: u64, bytes: usize) -> Store {
+pub(super) fn filled(sizes: PageSizes, length: u64, bytes: usize) -> Store {
     let mut store = Store::new(sizes);
     let entries =
         (1..=length).map(|ms| StreamRecord::Entry(StreamEntry { id: id(ms), fields: fields(bytes) }));
@@ -83,7 +83,7 @@ impl Store {
         }
     }
 
-    fn entry_ids(&mut self, command: impl Into<Command>) -> Vec<u64> {
+    pub(super) fn entry_ids(&mut self, command: impl Into<Command>) -> Vec<u64> {
         match self.ask(command) {
             StreamReply::Entries(entries) | StreamReply::Claimed { entries, .. } => {
                 entries.iter().map(|entry| entry.id.ms).collect()
@@ -289,7 +289,7 @@ fn empty_polls_keep_only_owners_of_pending_entries_fresh() {
 
 #[test]
 fn approximate_trims_catch_up_with_entries_too_large_for_an_exact_trim() {
-    let mut store = Store::new(PageSizes::default());
+    let mut store = Store::new(PageSizes { extensions: None, ..PageSizes::default() });
     let large = |trim| StreamCommand::Add {
         id: NewStreamId::Generated,
         fields: fields(9 << 20),

@@ -18,7 +18,7 @@ pub(in crate::types::operation::apply) fn rebuild(
     elements: &Collection,
     can_page: bool,
 ) -> Result<Edits, Rejection> {
-    extend(&StoredStream::open(EvaluatedKey { entry: None, view: None, can_page })?, elements)
+    extend(&StoredStream::open(EvaluatedKey { entry: None, view: None, can_page, extra_bytes: 0 })?, elements)
 }
 
 /// The header for a read in pieces that ends before the element at `end`. Later entries are not in the copy,

@@ -5,17 +5,22 @@
 use super::stored::StoredStream;
 use crate::types::operation::apply::Outcome;
 use crate::types::operation::apply::source::Elements;
+use crate::types::operation::apply::view::Trimmed;
 use crate::types::operation::collection::{ADDED_BYTES_MAX, element_bytes};
 use crate::types::operation::stream::tuple::{
     StreamTuple, TupleName, decode_pending, decode_record, encode_consumer, encode_group, encode_header,
     encode_pending,
 };
 use crate::types::operation::{
-    Collection, ConsumerTimes, Edit, Edits, GroupPosition, Kind, PendingEntry, Rejection, Reply,
-    STREAM_NAME_BYTES_MAX, StreamHeader, StreamId, StreamRecord, StreamRejection,
+    Collection, ConsumerTimes, ELEMENT_OVERHEAD_BYTES, Edit, Edits, GroupPosition, Kind, PendingEntry,
+    Rejection, Reply, STREAM_NAME_BYTES_MAX, StreamHeader, StreamId, StreamRecord, StreamRejection,
 };
+use crate::types::pages::TUPLES_MAX;
 use alloc::collections::BTreeMap;
+use alloc::vec;
+use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 
 /// A stream with changes. Its lookups see them.
 pub(super) struct StreamDraft<'a> {
@@ -26,12 +31,14 @@ pub(super) struct StreamDraft<'a> {
     /// `None` removes an element.
     changes: BTreeMap<Bytes, Option<Bytes>>,
     written_bytes: usize,
+    /// The removal of the oldest entries as a range. Lookups do not see it.
+    trim: Vec<Edit>,
 }
 
 impl<'a> StreamDraft<'a> {
     pub fn new(stored: &'a StoredStream<'a>) -> StreamDraft<'a> {
         let StoredStream { header, length, .. } = *stored;
-        StreamDraft { stored, header, length, changes: BTreeMap::new(), written_bytes: 0 }
+        StreamDraft { stored, header, length, changes: BTreeMap::new(), written_bytes: 0, trim: Vec::new() }
     }
 
     pub fn get(&self, name: Bytes) -> Option<StreamTuple> {
@@ -57,6 +64,20 @@ impl<'a> StreamDraft<'a> {
     pub fn remove_entry(&mut self, name: Bytes) {
         self.remove(name);
         self.length = self.length.saturating_sub(1);
+    }
+
+    /// Removes the oldest entries as a range, if they are too many to name. Returns whether it did.
+    pub fn try_remove_range(&mut self, oldest: Range<usize>) -> bool {
+        let Elements::Paged(view) = self.stored.elements else { return false };
+        let count = oldest.len();
+        if count == 0 {
+            return false;
+        }
+        let ends = || vec![Trimmed::Front { least: TupleName::entries().into_bytes(), indices: oldest }];
+        let Some(trim) = view.trim(ends, self.written_bytes) else { return false };
+        self.trim = trim;
+        self.length = self.length.saturating_sub(count);
+        true
     }
 
     pub fn group(&self, group: &[u8]) -> Option<GroupPosition> {
@@ -129,14 +150,23 @@ impl<'a> StreamDraft<'a> {
         Ok((reply.into(), self.into_edits(0)?))
     }
 
-    /// The edits of those elements that differ. If a paged stream grows, `reserve_bytes` must remain free.
+    /// The edits of those elements that differ. If a paged stream grows, `reserve_bytes` must remain free,
+    /// and room for the elements that can have this size.
     pub fn into_edits(mut self, reserve_bytes: usize) -> Result<Edits, Rejection> {
         if self.header != self.stored.header || self.length != self.stored.length {
             self.put_header()?;
         }
         let elements = self.stored.elements;
         let mut bytes = elements.payload_bytes();
+        let mut count = elements.len();
         let mut edits = Edits::with_capacity(self.changes.len());
+        for edit in self.trim {
+            if let Edit::RemoveRange(removed) = &edit {
+                bytes = bytes.saturating_sub(removed.payload_bytes);
+                count = count.saturating_sub(removed.count);
+            }
+            edits.push(edit);
+        }
         for (name, new) in self.changes {
             let old = elements.get(&name);
             if old == new {
@@ -145,6 +175,7 @@ impl<'a> StreamDraft<'a> {
             let measure =
                 |content: Option<&Bytes>| content.map_or(0, |content| element_bytes(&name, content));
             bytes = bytes.saturating_sub(measure(old.as_ref())) + measure(new.as_ref());
+            count = count.saturating_sub(usize::from(old.is_some())) + usize::from(new.is_some());
             edits.push(match new {
                 Some(content) => Edit::Put { kind: Kind::Stream, name, content },
                 None => Edit::Remove { kind: Kind::Stream, name },
@@ -154,6 +185,9 @@ impl<'a> StreamDraft<'a> {
             bytes += reserve_bytes;
         }
         elements.check_growth(bytes)?;
+        if count > elements.len().max(TUPLES_MAX - reserve_bytes / ELEMENT_OVERHEAD_BYTES) {
+            return Err(Rejection::PagedTooLarge);
+        }
         Ok(edits)
     }
 }

@@ -102,15 +102,17 @@ fn remove_oldest(draft: &mut StreamDraft<'_>, trim: StreamTrim, added_bytes: usi
         count = count.min(size(limit)).min(TRIM_ENTRIES_MAX);
     }
     let indices = first_of(stream.entries(), count as u64);
+    let old_length = draft.length;
     let oldest = match trim.approximate_limit {
         Some(_) => trim_step(stream, indices, added_bytes),
+        None if draft.try_remove_range(indices.clone()) => Vec::new(),
         None => stream.read(indices),
     };
-    let removes_new_entry = count > stream.length && oldest.len() == stream.length;
+    oldest.into_iter().for_each(|(name, _)| draft.remove_entry(name));
+    let removes_new_entry = count > stream.length && old_length - draft.length == stream.length;
     if removes_new_entry {
         draft.remove_entry(TupleName::entries().at(draft.header.last_id));
     }
-    oldest.into_iter().for_each(|(name, _)| draft.remove_entry(name));
 }
 
 /// The first of the `excess` entries. If possible they outweigh the addition, so that a backlog shrinks.

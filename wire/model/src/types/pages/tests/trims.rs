@@ -1,0 +1,208 @@
+//! I-350 to I-352 and I-355: removals that leave range tombstones.
+
+use super::streams::{add, fields, filled, id, keep};
+use super::*;
+use crate::types::operation::*;
+
+const TOO_MANY: Reply = Reply::Rejected(Rejection::TooManyElements);
+
+fn trim(first: i64, last: i64) -> Command {
+    Command::List(ListCommand::Trim(first, last))
+}
+
+impl Store {
+    pub(super) fn payload_bytes(&self) -> usize {
+        self.register.entry().map_or(0, |entry| entry.value.payload_bytes())
+    }
+
+    pub(super) fn has_range_tombstones(&self) -> bool {
+        self.register.guess().decode().unwrap().has_range_tombstones()
+    }
+
+    fn numbers(&mut self) -> Vec<usize> {
+        let Reply::Items(items) = self.run(Command::List(ListCommand::Range(0, -1))) else { panic!() };
+        items.iter().map(|item| str::from_utf8(item).unwrap().trim().parse().unwrap()).collect()
+    }
+}
+
+/// A list of 20 MB.
+fn long_list() -> Store {
+    let mut store = Store::new(PageSizes::default());
+    for first in [0, 5_000] {
+        store.run(push(first..first + 5_000, 2_000));
+        store.settle();
+    }
+    store
+}
+
+#[test]
+fn list_drops_both_ends_without_reading_their_leaves() {
+    let mut store = long_list();
+    assert_eq!(store.run(trim(4_000, 4_002)), Reply::Done);
+    assert!(store.loaded < 40, "{} of {} pages", store.loaded, store.pages.len());
+    assert_eq!(store.numbers(), [4_000, 4_001, 4_002]);
+    let Reply::Value(Some(copy)) = store.run(Command::Get) else { panic!("the rest is not copied") };
+    assert_eq!(store.payload_bytes(), copy.value.payload_bytes());
+    // The new item has a position that the tombstone covers.
+    store.run(push(7..8, 1));
+    assert_eq!(store.numbers(), [4_000, 4_001, 4_002, 7]);
+    store.settle();
+    assert!(store.pages.len() <= 3 && !store.has_range_tombstones());
+    assert_eq!(store.numbers(), [4_000, 4_001, 4_002, 7]);
+}
+
+#[test]
+fn flush_reads_only_the_paths_at_the_ends_of_a_tombstone() {
+    let mut store = long_list();
+    store.run(trim(9_000, -1));
+    let Backing { tree, frozen, .. } = store.backing();
+    let mut flush = Flush::new(tree, &frozen.unwrap());
+    let mut pages = Pages::default();
+    let mut loaded = 0;
+    loop {
+        match flush.advance(&pages) {
+            FlushStep::Load(wanted) => {
+                loaded += wanted.len();
+                pages = store.load(&wanted);
+            }
+            FlushStep::Write(_) => {}
+            FlushStep::Done(tree) => break assert_eq!(tree.unwrap().tuples, 1_000),
+        }
+    }
+    assert!(loaded <= 6, "{loaded} pages");
+}
+
+#[test]
+fn large_trim_is_refused_until_every_member_can_decode_it() {
+    let mut store = long_list();
+    store.sizes = Some(PageSizes { extensions: None, ..PageSizes::default() });
+    assert_eq!(store.run(trim(0, 0)), TOO_MANY);
+    assert!(!store.has_range_tombstones());
+}
+
+#[test]
+fn image_evaluates_a_large_trim_like_its_register() {
+    let mut store = long_list();
+    let mut content = store.register.guess().decode().unwrap();
+    let pages = store.load_all();
+    assert_eq!(content.execute(&trim(-2, -1), &pages, &ENVIRONMENT), (Reply::Done, BTreeSet::new(), true));
+    store.run(trim(-2, -1));
+    assert_eq!(content.entry.unwrap().value.payload_bytes(), store.payload_bytes());
+}
+
+#[test]
+fn addition_trims_a_stream_whose_entries_have_all_aged_out() {
+    let mut store = filled(PageSizes::default(), 100, 100_000);
+    let entries = (101..=200).map(|ms| StreamEntry { id: id(ms), fields: fields(100_000) });
+    store.run(StreamCommand::Extend(Collection::stream(entries.map(StreamRecord::Entry))));
+    store.settle();
+    let recent = StreamTrim { keep: TrimThreshold::MinId(id(900)), approximate_limit: None };
+    assert_eq!(store.run(add(NewStreamId::Exact(id(999)), Some(recent))), StreamReply::Id(id(999)).into());
+    assert!(store.loaded < 10, "{} pages", store.loaded);
+    assert_eq!(store.run(StreamCommand::Length), Reply::Integer(1));
+    assert!(store.payload_bytes() < 200);
+    store.settle();
+    assert!(store.pages.len() <= 3);
+}
+
+#[test]
+fn entries_below_a_tombstone_can_be_added_again() {
+    let mut store = filled(EXTENDED, 20, 10);
+    assert_eq!(store.run(StreamCommand::Trim(keep(0, None))), Reply::Integer(20));
+    assert!(store.has_range_tombstones());
+    store.run(StreamCommand::SetId { last_id: id(1), entries_added: None, max_deleted_id: StreamId::MIN });
+    store.run(add(NewStreamId::Exact(id(5)), None));
+    for _ in 0..2 {
+        assert_eq!(store.entry_ids(StreamCommand::Read { after: StreamId::MIN, count: 9 }), [5]);
+        store.settle();
+    }
+}
+
+fn member(number: usize, bytes: usize) -> Bytes {
+    format!("{number:0bytes$}").into()
+}
+
+/// Adds members that are their own scores.
+pub(super) fn add_members(numbers: std::ops::Range<usize>, bytes: usize) -> Command {
+    Command::SortedSet(SortedSetCommand::Add {
+        members: numbers.map(|number| (member(number, bytes), Score::new(number as f64).unwrap())).collect(),
+        presence: Presence::Any,
+        comparison: Comparison::Any,
+        counts_changed: false,
+    })
+}
+
+pub(super) fn remove_ranks(first: i64, last: i64) -> Command {
+    Command::SortedSet(SortedSetCommand::RemoveRange(MemberRange::Ranks(first, last)))
+}
+
+impl Store {
+    /// The members of a sorted set as a scan finds them, sorted. Pieces must find the same.
+    pub(super) fn scanned_members(&mut self) -> Vec<Bytes> {
+        let mut scanned = Vec::new();
+        let mut cursor = 0;
+        loop {
+            let scan = PieceCommand::Scan { kind: Kind::SortedSet, cursor, count: 7 };
+            let Reply::Scanned { elements, cursor: next } = self.run(Command::Piece(scan)) else { panic!() };
+            scanned.extend(elements.names().cloned());
+            cursor = next;
+            if cursor == 0 {
+                break;
+            }
+        }
+        let mut read = Vec::new();
+        let mut bookmark = None;
+        loop {
+            let Reply::Piece(piece) = self.run(Command::Piece(PieceCommand::Read(bookmark))) else {
+                panic!()
+            };
+            assert!(!piece.elements.is_empty() || piece.next.is_none());
+            read.extend(piece.elements.names().cloned());
+            bookmark = piece.next;
+            if bookmark.is_none() {
+                break;
+            }
+        }
+        scanned.sort();
+        read.sort();
+        assert!(scanned == read);
+        scanned
+    }
+}
+
+#[test]
+fn sorted_set_removes_64_mib_in_one_command() {
+    const BYTES: usize = 32 << 10;
+    let mut store = Store::new(PageSizes::default());
+    for first in (0..2_400).step_by(200) {
+        store.run(add_members(first..first + 200, BYTES));
+        store.settle();
+    }
+    assert_eq!(store.run(remove_ranks(1, 2_350)), TOO_MANY);
+    assert_eq!(store.run(remove_ranks(1, 2_048)), Reply::Integer(2_048));
+    assert_eq!(store.payload_bytes(), 352 * (BYTES + 8 + ELEMENT_OVERHEAD_BYTES));
+    assert!(KeyState::from(store.register.clone()).encode().len() < 3 * BYTES);
+    let kept = Vec::from_iter((0..1).chain(2_049..2_400).map(|number| member(number, BYTES)));
+    assert!(store.scanned_members() == kept);
+    store.settle();
+    assert_eq!(store.backing().tree.unwrap().tuples, 2 * 352);
+}
+
+#[test]
+fn removed_members_can_return_before_the_flush() {
+    let mut store = Store::new(EXTENDED);
+    store.run(add_members(10..90, 2));
+    store.settle();
+    assert_eq!(store.run(remove_ranks(5, 74)), Reply::Integer(70));
+    assert!(store.has_range_tombstones());
+    assert_eq!(store.run(add_members(13..18, 2)), Reply::Integer(3));
+    let kept = Vec::from_iter((10..18).chain(85..90).map(|number| member(number, 2)));
+    for _ in 0..2 {
+        assert_eq!(store.scanned_members(), kept);
+        let Reply::Scored(chosen) = store.run(Command::SortedSet(SortedSetCommand::Random(12))) else {
+            panic!()
+        };
+        assert!(chosen.len() == 12 && chosen.iter().all(|(member, _)| kept.contains(member)));
+        store.settle();
+    }
+}
