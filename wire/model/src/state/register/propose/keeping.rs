@@ -6,7 +6,31 @@
 use super::{ProposingReplica, Request, Room, Verdict};
 use crate::state::register::kept::KeptResult;
 use crate::state::register::{ASKING_MS_MAX, KEPT_BYTES_MAX, Proposal};
-use crate::types::operation::EDITS_BYTES_MAX;
+use crate::types::operation::{Command, DRAFT_EXTRA_BYTES, EDITS_BYTES_MAX, KeyCommand, TransactionCommand};
+
+/// Most bytes of frozen edits and kept replies beside which the largest restored value fits a frame.
+const BESIDE_RESTORE_BYTES_MAX: usize = EDITS_BYTES_MAX + DRAFT_EXTRA_BYTES + (2 << 20);
+
+impl Request {
+    /// Whether the request only deletes or restores its key, under any guards. It then needs no page, takes
+    /// no lock and has a small reply.
+    fn only_discards_value(&self) -> bool {
+        self.commands.iter().all(|command| match command {
+            Command::Delete { .. } | Command::Restore { .. } => true,
+            Command::Key(command) => matches!(
+                command,
+                KeyCommand::Delete
+                    | KeyCommand::Write { .. }
+                    | KeyCommand::Observe
+                    | KeyCommand::Require(_)
+                    | KeyCommand::RequireSuccess
+                    | KeyCommand::AllOrNothing { .. }
+            ),
+            Command::Transaction(step) => matches!(**step, TransactionCommand::Apply { .. }),
+            _ => false,
+        })
+    }
+}
 
 impl Proposal {
     /// Removes the replies that a batch confirms, and those that have expired.
@@ -67,12 +91,21 @@ impl Proposal {
             return false;
         }
         let kept_bytes = self.kept.as_ref().map_or(0, |kept| kept.bytes());
-        if request.keeping().is_none() {
-            // The edits of a large transaction leave no room for a new value and a draft (I-356).
-            return kept_bytes >= KEPT_BYTES_MAX || self.frozen_bytes() > EDITS_BYTES_MAX;
+        if kept_bytes >= KEPT_BYTES_MAX {
+            return true;
         }
-        // The largest reply would not fit a frame beside two full layers of edits (I-278).
-        kept_bytes + self.frozen_bytes() >= KEPT_BYTES_MAX
-            || self.kept.as_ref().is_some_and(|kept| kept.is_share_full(request))
+        let retained_bytes = kept_bytes + self.frozen_bytes();
+        let is_flush_large = match request.keeping() {
+            // The edits of a large transaction leave no room for a new value and a draft (I-356).
+            None => self.frozen_bytes() > EDITS_BYTES_MAX,
+            Some(_) if self.kept.as_ref().is_some_and(|kept| kept.is_share_full(request)) => return true,
+            // The largest reply would not fit a frame beside two full layers of edits (I-278).
+            Some(_) => retained_bytes >= KEPT_BYTES_MAX,
+        };
+        // A flush that needs a lost page ends only after its value is gone, so the remedies must not wait.
+        let fits = || {
+            retained_bytes <= BESIDE_RESTORE_BYTES_MAX || !request.commands.iter().any(Command::stores_data)
+        };
+        is_flush_large && !(request.only_discards_value() && fits())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::trims::add_members;
 use super::*;
+use crate::state::register::{Keeping, RequestExtension};
 use crate::types::operation::*;
 
 const TOO_MANY: Reply = Reply::Rejected(Rejection::TooManyElements);
@@ -28,7 +29,7 @@ fn transaction_adds_40_mb_and_further_writes_wait_for_their_flush() {
         store.settle();
         assert_eq!(fill_draft(&mut store), pushes);
         store.run(TransactionCommand::Commit { id: ID, secondaries: Vec::new() });
-        assert_eq!(store.propose(vec![Command::Key(KeyCommand::Delete)]), Verdict::Withheld);
+        assert_eq!(store.propose(vec![push(0..1, 1)]), Verdict::Withheld);
         store.settle();
         let length = old_items + 40 * pushes;
         assert_eq!(store.run(Command::List(ListCommand::Length)), Reply::Integer(length as i64));
@@ -62,4 +63,38 @@ fn image_reads_more_than_a_replica_returns() {
     let content = store.register.guess().decode().unwrap();
     let (reply, faults) = content.read(&all, &store.load_all(), &ENVIRONMENT);
     assert!(faults.is_empty() && matches!(reply, Reply::Scored(members) if members.len() == 390));
+}
+
+#[test]
+fn key_with_a_lost_page_under_a_large_flush_can_be_deleted_or_restored() {
+    let mut damaged = Store::new(PageSizes::default());
+    damaged.proposer.value_bytes_max = 16 << 20;
+    damaged.run(push(0..100, 1_000));
+    damaged.settle();
+    fill_draft(&mut damaged);
+    damaged.run(TransactionCommand::Commit { id: ID, secondaries: Vec::new() });
+    damaged.pages.clear();
+    let abandon = PageCommand::Abandon(damaged.backing().frozen.unwrap().flush);
+    damaged.run(abandon.clone());
+    let delete = Command::Key(KeyCommand::Delete);
+    assert_eq!(damaged.propose(vec![delete.clone(), push(0..1, 1)]), Verdict::Withheld);
+
+    let guard = Command::Key(KeyCommand::Require(damaged.register.entry().map(|entry| entry.revision)));
+    let value = Value::Collection(Collection::list([Bytes::from(vec![0; 16_000_000])]));
+    let restore = Command::Restore { value, expiry: Expiry::Never, above: Revision(1) };
+    let issued = damaged.proposer.clock;
+    let keeping = Some(Keeping { first: issued, until: issued });
+    let kept = Some(Box::new(RequestExtension { keeping, ..RequestExtension::default() }));
+    for (commands, extension, length) in
+        [(vec![delete.clone()], None, 1), (vec![guard, delete], kept, 1), (vec![restore], None, 2)]
+    {
+        let mut store = damaged.clone();
+        let rid = RequestId { writer: 2, seq: 0 };
+        let verdict = store.propose_request(Request { rid, issued, retry: false, commands, extension });
+        assert!(matches!(verdict, Verdict::Replied(_)), "{verdict:?}");
+        assert!(KeyState::from(store.register.clone()).encode().len() < FRAME_BYTES_MAX);
+        store.run(abandon.clone());
+        store.settle();
+        assert_eq!(store.run(push(0..1, 1)), Reply::Integer(length));
+    }
 }
