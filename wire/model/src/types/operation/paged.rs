@@ -62,8 +62,12 @@ impl Paged {
         paged
     }
 
-    /// The size by which the edits become due for a flush.
+    /// The size by which the edits become due for a flush. A range tombstone is due at once, since the
+    /// snapshots of older clients cannot decode it.
     pub(crate) fn unflushed_bytes(&self) -> usize {
+        if self.edits.has_tombstones() {
+            return usize::MAX;
+        }
         if self.edits.bytes() == 0 { 0 } else { self.edits.bytes() + self.replaced_bytes / REPLACED_PARTS }
     }
 

@@ -206,3 +206,14 @@ fn removed_members_can_return_before_the_flush() {
         store.settle();
     }
 }
+
+#[test]
+fn small_tombstone_starts_a_flush() {
+    let mut store = Store::new(PageSizes { edits_bytes: 8 << 10, ..EXTENDED });
+    store.run(push(0..40, 1));
+    store.settle();
+    store.run(trim(20, -1));
+    assert!(store.has_range_tombstones());
+    store.settle();
+    assert!(!store.has_range_tombstones());
+}
