@@ -80,7 +80,7 @@ fn trim(list: Elements<'_>, kept: Range<usize>) -> Edits {
                 Trimmed::Back { after: position::AFTER_ALL.into(), indices: kept.end..list.len() },
             ]
         };
-        if let Some(edits) = view.trim(ends, 0) {
+        if let Some(edits) = view.trim(ends, true) {
             return edits.into();
         }
     }

@@ -96,11 +96,11 @@ impl<'a> PagedView<'a> {
         elements
     }
 
-    /// The edits of a trim that is too large to name each element, beside an addition of `added_bytes`.
-    /// `None` if it is smaller, or if range tombstones are not allowed yet.
-    pub fn trim(&self, ends: impl FnOnce() -> Vec<Trimmed>, added_bytes: usize) -> Option<Vec<Edit>> {
-        let bytes_max = self.removal_bytes()?.saturating_sub(added_bytes);
-        if self.paged.payload_bytes <= bytes_max {
+    /// The edits of a trim that is too large to read each element, or whose caller has no room for their
+    /// names. `None` for any other, or if range tombstones are not allowed yet.
+    pub fn trim(&self, ends: impl FnOnce() -> Vec<Trimmed>, names_fit: bool) -> Option<Vec<Edit>> {
+        let bytes_max = self.removal_bytes()?;
+        if names_fit && self.paged.payload_bytes <= bytes_max {
             return None;
         }
         // Indices are wrong after a fault, and the pages at them would be loaded in vain.
@@ -114,7 +114,7 @@ impl<'a> PagedView<'a> {
         let ends: Vec<_> = ends().into_iter().filter(|end| !end.indices().is_empty()).map(measure).collect();
         let bytes = ends.iter().map(|(bytes, _)| *bytes).fold(0, usize::saturating_add);
         let removals = ends.into_iter().filter_map(|(bytes, end)| self.removal(end, bytes));
-        (bytes > bytes_max || self.tuples.base().has_faults()).then(|| removals.collect())
+        (!names_fit || bytes > bytes_max || self.tuples.base().has_faults()).then(|| removals.collect())
     }
 
     /// Like [`PagedView::trim`], for the members of a sorted set with these ranks. `None` also if they are

@@ -217,3 +217,27 @@ fn small_tombstone_starts_a_flush() {
     store.settle();
     assert!(!store.has_range_tombstones());
 }
+
+fn add_and_keep(bytes: usize, length: u64) -> StreamCommand {
+    let trim = Some(keep(length, None));
+    StreamCommand::Add { id: NewStreamId::Generated, fields: fields(bytes), creates_key: true, trim }
+}
+
+#[test]
+fn large_addition_names_the_entry_that_it_trims() {
+    let mut store = filled(PageSizes::default(), 1, 9 << 20);
+    store.run(add_and_keep(9 << 20, 1));
+    assert!(!store.has_range_tombstones());
+    assert_eq!(store.entry_ids(StreamCommand::Read { after: StreamId::MIN, count: 9 }), [NOW_MS]);
+}
+
+#[test]
+fn large_addition_leaves_a_tombstone_only_if_the_names_do_not_fit() {
+    let full = filled(PageSizes::default(), 40_000, 1);
+    for (length, has_tombstone) in [(0, false), (1, true), (2_000, false)] {
+        let mut store = full.clone();
+        store.run(add_and_keep(16_700_000, length));
+        assert_eq!(store.run(StreamCommand::Length), Reply::Integer(length as i64));
+        assert_eq!(store.has_range_tombstones(), has_tombstone, "{length} entries");
+    }
+}

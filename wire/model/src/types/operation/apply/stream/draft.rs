@@ -22,6 +22,9 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
+/// The size that the removal of an entry counts towards [`ADDED_BYTES_MAX`]: its section, ID and overhead.
+const ENTRY_REMOVAL_BYTES: usize = 1 + size_of::<StreamId>() + ELEMENT_OVERHEAD_BYTES;
+
 /// A stream with changes. Its lookups see them.
 pub(super) struct StreamDraft<'a> {
     pub stored: &'a StoredStream<'a>,
@@ -67,17 +70,30 @@ impl<'a> StreamDraft<'a> {
     }
 
     /// Removes the oldest entries as a range, if they are too many to name. Returns whether it did.
-    pub fn try_remove_range(&mut self, oldest: Range<usize>) -> bool {
+    /// `keeps_addition` is false if the trim also removes the entry that the draft has added.
+    pub fn try_remove_range(&mut self, oldest: Range<usize>, keeps_addition: bool) -> bool {
         let Elements::Paged(view) = self.stored.elements else { return false };
         let count = oldest.len();
         if count == 0 {
             return false;
         }
         let ends = || vec![Trimmed::Front { least: TupleName::entries().into_bytes(), indices: oldest }];
-        let Some(trim) = view.trim(ends, self.written_bytes) else { return false };
+        let names_fit = !keeps_addition || self.has_room_for_removals(count);
+        let Some(trim) = view.trim(ends, names_fit) else { return false };
         self.trim = trim;
         self.length = self.length.saturating_sub(count);
         true
+    }
+
+    /// Whether one command can name this many removed entries, beside its writes and the new header.
+    fn has_room_for_removals(&self, count: usize) -> bool {
+        let bytes = self.written_bytes.saturating_add(count.saturating_mul(ENTRY_REMOVAL_BYTES));
+        // Any header fits the rest, so an ordinary addition need not encode it.
+        if bytes <= ADDED_BYTES_MAX / 2 {
+            return true;
+        }
+        let (name, content) = encode_header(self.header, self.length.saturating_sub(count));
+        bytes.saturating_add(element_bytes(&name, &content)) <= ADDED_BYTES_MAX
     }
 
     pub fn group(&self, group: &[u8]) -> Option<GroupPosition> {

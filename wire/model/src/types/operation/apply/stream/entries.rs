@@ -105,7 +105,7 @@ fn remove_oldest(draft: &mut StreamDraft<'_>, trim: StreamTrim, added_bytes: usi
     let old_length = draft.length;
     let oldest = match trim.approximate_limit {
         Some(_) => trim_step(stream, indices, added_bytes),
-        None if draft.try_remove_range(indices.clone()) => Vec::new(),
+        None if draft.try_remove_range(indices.clone(), count <= stream.length) => Vec::new(),
         None => stream.read(indices),
     };
     oldest.into_iter().for_each(|(name, _)| draft.remove_entry(name));
