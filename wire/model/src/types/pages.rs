@@ -58,7 +58,8 @@ pub struct PageSizes {
 /// The thresholds of the stored forms that need protocol 7, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageExtensions {
-    /// A larger removal of consecutive elements leaves a range tombstone.
+    /// A larger removal of consecutive elements leaves a range tombstone. The thresholds for the edits and
+    /// the pages of a removal from a sorted set are in proportion to it.
     pub removal_bytes: usize,
     /// The new branches of a larger collection record the sizes of their subtrees.
     pub unsized_bytes: usize,

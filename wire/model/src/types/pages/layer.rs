@@ -53,6 +53,24 @@ impl Layer {
         if suffix_bytes == 0 { 0 } else { self.tuples.encoded_bytes() + suffix_bytes }
     }
 
+    /// The encoded size that the layer would have after the removal of these distinct, visible tuples.
+    pub(crate) fn bytes_after_removal(&self, names: &[Bytes]) -> usize {
+        let mut bytes = self.tuples.encoded_bytes() + self.effects.len() + self.tombstones.encoded().len();
+        for name in names {
+            // The overhead includes the first byte of the name's length, which is a varint.
+            let length_bytes = (name.len().max(1).ilog2() / 7) as usize;
+            let edit_bytes = TUPLE_OVERHEAD_BYTES + length_bytes + name.len() + size_of_val(&REMOVES);
+            let Some(index) = self.tuples.find(name) else {
+                bytes += edit_bytes;
+                continue;
+            };
+            // The content goes, and so does the edit if no layer below has the tuple.
+            let dropped_bytes = if self.effects.get(index) == Some(&ADDS) { edit_bytes } else { 0 };
+            bytes = bytes.saturating_sub(dropped_bytes + self.tuples.tuple(index).1.len());
+        }
+        bytes
+    }
+
     pub(crate) fn has_tombstones(&self) -> bool {
         !self.tombstones.is_empty()
     }

@@ -20,10 +20,9 @@ use core::ops::Range;
 /// Most bytes of elements that a command removes from a sorted set as a range. It loads their tuples by score
 /// to measure them, which must fit the limit on the pages of a request.
 const RANKS_BYTES_MAX: usize = 72 << 20;
-/// A removal that names each member may load a leaf for each. This many still fit that limit.
-const SCATTERED_MEMBERS_MAX: usize = 6_000;
-/// All leaves of a sorted set of this size fit that limit.
-const SCATTERED_BYTES_MAX: usize = 32 << 20;
+/// The pages that a removal by name may load, in multiples of the threshold for a removal. By default that is
+/// 80 MiB, halfway between the limits on the pages of a request in 0.6.0 and in this release.
+const NAMED_PAGES_FACTOR: usize = 5;
 
 /// The elements have the indices from 0, in the order of their tuples. In a sorted set they then repeat, in
 /// the order of their scores. While it has hidden twins, the first indices have that order too.
@@ -120,9 +119,10 @@ impl<'a> PagedView<'a> {
     /// Like [`PagedView::trim`], for the members of a sorted set with these ranks. `None` also if they are
     /// too large even for a range tombstone.
     pub fn remove_ranks(&self, ranks: Range<usize>) -> Option<Vec<Edit>> {
-        // Each member would take two edits.
-        let named_bytes_max = self.removal_bytes()? / 2;
-        if ranks.is_empty() || self.paged.payload_bytes <= named_bytes_max {
+        let removal_bytes = self.removal_bytes()?;
+        // Each member takes two edits, so those of all members would fit.
+        let is_small = self.paged.edits.bytes() + 2 * self.paged.payload_bytes <= removal_bytes;
+        if ranks.is_empty() || is_small {
             return None;
         }
         if self.tuples.base().has_faults() {
@@ -136,13 +136,35 @@ impl<'a> PagedView<'a> {
         if self.tuples.base().has_faults() {
             return Some(Vec::new());
         }
-        let is_scattered = count > SCATTERED_MEMBERS_MAX && self.paged.payload_bytes > SCATTERED_BYTES_MAX;
-        if payload_bytes > RANKS_BYTES_MAX || (payload_bytes <= named_bytes_max && !is_scattered) {
+        if payload_bytes > RANKS_BYTES_MAX {
+            return None;
+        }
+        let can_name =
+            payload_bytes <= removal_bytes && self.can_name_members(indices.clone(), removal_bytes);
+        if self.tuples.base().has_faults() {
+            return Some(Vec::new());
+        }
+        if can_name {
             return None;
         }
         let name_at = |index| self.tuples.read(index..index + 1, 0).pop().map(|(name, _)| name);
         let names = name_at(indices.start)?..successor(&name_at(indices.end - 1)?);
         Some(vec![Edit::RemoveRange(Box::new(RemovedRange { names, count, payload_bytes }))])
+    }
+
+    /// Whether the removal of each of these members fits the limits on edits and on loaded pages. Both sizes
+    /// are measured, since an estimate would either refuse some removals or leave needless tombstones.
+    fn can_name_members(&self, indices: Range<usize>, removal_bytes: usize) -> bool {
+        let twins = |(by_score, _): (Bytes, Bytes)| {
+            let by_hash =
+                element_tuple(Kind::SortedSet, by_score.get(SCORE_PREFIX_BYTES..).unwrap_or_default());
+            [by_hash, by_score]
+        };
+        let names: Vec<_> = self.tuples.read(indices, usize::MAX).into_iter().flat_map(twins).collect();
+        // By default, this is the limit on a layer of edits.
+        let edits_bytes_max = removal_bytes.saturating_add(removal_bytes / 4);
+        self.paged.edits.bytes_after_removal(&names) <= edits_bytes_max
+            && self.tuples.lookups_fit(&names, removal_bytes.saturating_mul(NAMED_PAGES_FACTOR))
     }
 
     /// The size beyond which a removal leaves a range tombstone; `None` if it cannot.

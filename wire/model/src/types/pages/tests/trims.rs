@@ -241,3 +241,35 @@ fn large_addition_leaves_a_tombstone_only_if_the_names_do_not_fit() {
         assert_eq!(store.has_range_tombstones(), has_tombstone, "{length} entries");
     }
 }
+
+#[test]
+fn sorted_set_gets_a_tombstone_exactly_where_named_edits_are_refused() {
+    let mut full = Store::new(PageSizes::default());
+    for first in [0, 110] {
+        full.run(add_members(first..first + 110, 50_000));
+        full.settle();
+    }
+    // An unflushed member, whose removal shrinks the layer.
+    full.run(add_members(0..1, 1));
+    for (count, is_refused) in [(210, false), (211, true)] {
+        let mut old =
+            Store { sizes: Some(PageSizes { extensions: None, ..PageSizes::default() }), ..full.clone() };
+        assert_eq!(old.run(remove_ranks(0, count - 1)) == TOO_MANY, is_refused);
+        let mut store = full.clone();
+        assert_eq!(store.run(remove_ranks(0, count - 1)), Reply::Integer(count));
+        assert_eq!(store.has_range_tombstones(), is_refused);
+    }
+}
+
+#[test]
+fn scattered_members_get_a_tombstone_only_if_their_leaves_do_not_fit() {
+    let extensions = Some(PageExtensions { removal_bytes: 20_000, ..PageExtensions::default() });
+    // The edits always fit. The pages may have 100 kB, and a member takes 40 bytes in each order.
+    for (length, count, has_tombstone) in [(1_500, 340, false), (8_000, 50, false), (8_000, 340, true)] {
+        let mut store = Store::new(PageSizes { page_bytes: 512, extensions, ..TINY });
+        store.run(add_members(0..length, 20));
+        store.settle();
+        assert_eq!(store.run(remove_ranks(0, count - 1)), Reply::Integer(count));
+        assert_eq!(store.has_range_tombstones(), has_tombstone, "{count} of {length}");
+    }
+}

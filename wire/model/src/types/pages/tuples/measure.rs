@@ -7,7 +7,9 @@
 use super::{NO_TUPLES, Reading, Span, VisibleTuples};
 use crate::types::pages::name::PageRef;
 use crate::types::pages::run::TupleRun;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use bytes::Bytes;
 use core::ops::Range;
 
 /// A measurement in progress.
@@ -28,6 +30,27 @@ impl<'a> VisibleTuples<'a> {
     /// Like [`VisibleTuples::data_bytes`], for any names. It loads all leaves, until it exceeds `bytes_max`.
     pub fn data_bytes_up_to(&self, wanted: Range<usize>, bytes_max: usize) -> usize {
         self.measure(Measurement { wanted, reads_leaves: true, bytes: 0, bytes_max })
+    }
+
+    /// Whether the pages that lookups of these tuples need fit `bytes_max`. It loads only their branches.
+    pub fn lookups_fit(&self, names: &[Bytes], bytes_max: usize) -> bool {
+        let is_edited = |name: &[u8]| self.layers.iter().any(|layer| layer.tuples.find(name).is_some());
+        let mut counted = BTreeSet::new();
+        let mut bytes = 0;
+        for name in names.iter().filter(|name| !is_edited(name)) {
+            let mut next = self.base.tree;
+            while let Some(reference) = next {
+                if counted.insert(reference.id) {
+                    bytes += reference.bytes as usize;
+                }
+                if bytes > bytes_max {
+                    return false;
+                }
+                let branch = if reference.height > 0 { self.base.page(reference) } else { None };
+                next = branch.and_then(|branch| branch.child_for(name)).map(|child| child.page);
+            }
+        }
+        true
     }
 
     fn measure(&self, mut measurement: Measurement) -> usize {
