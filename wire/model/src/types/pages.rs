@@ -28,7 +28,7 @@ pub use page::Page;
 pub use sweep::{Sweep, SweepStep};
 pub(crate) use tombstones::RangeTombstone;
 pub use tuples::BaseLayers;
-pub(crate) use tuples::VisibleTuples;
+pub(crate) use tuples::{ReadLimit, VisibleTuples};
 
 /// Most pages that one step of a flush or a sweep loads, writes or deletes.
 pub const STEP_PAGES_MAX: usize = 100;

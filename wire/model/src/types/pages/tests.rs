@@ -50,6 +50,8 @@ struct Store {
     requests: u64,
     /// The number of pages that the last request loaded.
     loaded: usize,
+    /// The number of passes in which it lacked pages.
+    rounds: usize,
 }
 
 impl Store {
@@ -68,7 +70,15 @@ impl Store {
         let mut register = Register::default();
         register.propose(&proposer, None, &[]);
         register.propose(&proposer, Some(register.promised()), &[]);
-        Store { register, proposer, sizes: sizes.into(), pages: BTreeMap::new(), requests: 0, loaded: 0 }
+        Store {
+            register,
+            proposer,
+            sizes: sizes.into(),
+            pages: BTreeMap::new(),
+            requests: 0,
+            loaded: 0,
+            rounds: 0,
+        }
     }
 
     fn propose(&mut self, commands: Vec<Command>) -> Verdict {
@@ -81,6 +91,7 @@ impl Store {
 
     fn propose_request(&mut self, request: Request) -> Verdict {
         self.loaded = 0;
+        self.rounds = 0;
         let requests = [request];
         let mut pages = Pages::default();
         loop {
@@ -94,6 +105,7 @@ impl Store {
             ) {
                 ProposeStep::Faulted(wanted) => {
                     self.loaded += wanted.len();
+                    self.rounds += 1;
                     wanted.iter().for_each(|page| pages.pinned.insert(self.pages[&page.id].clone()));
                 }
                 ProposeStep::Proposed(mut verdicts) => {

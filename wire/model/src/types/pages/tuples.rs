@@ -6,6 +6,8 @@
 mod by_name;
 mod measure;
 
+pub(crate) use by_name::ReadLimit;
+
 use super::PageExtensions;
 use super::layer::Layer;
 use super::loaded::Pages;

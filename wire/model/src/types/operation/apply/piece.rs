@@ -13,7 +13,7 @@ use crate::types::operation::{
     Value,
 };
 use crate::types::pages::twins::SCORES_START;
-use crate::types::pages::{BaseLayers, Pages};
+use crate::types::pages::{BaseLayers, Pages, ReadLimit};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -118,28 +118,31 @@ fn defer_huge_element(elements: &mut Vec<(Bytes, Bytes)>) -> bool {
         && elements.pop_if(|(name, content)| name.len() + content.len() > PIECE_BYTES).is_some()
 }
 
-/// The first members of a sorted set whose tuples by hash have these names, and whether more may follow.
+/// The first members of a sorted set whose tuples by hash have these names. If more may follow, also the name
+/// of the last examined tuple.
 fn members_by_name(
     view: &PagedView<'_>,
     names: Range<&[u8]>,
-    count_max: usize,
-    bytes_max: usize,
-) -> (Vec<(Bytes, Bytes)>, bool) {
-    let (tuples, is_cut) = view.tuples.read_by_name(names, count_max, bytes_max);
-    (tuples.into_iter().map(|tuple| element_of(view.paged.kind, tuple)).collect(), is_cut)
+    limit: ReadLimit,
+) -> (Vec<(Bytes, Bytes)>, Option<Bytes>) {
+    let (tuples, last) = view.tuples.read_by_name(names, limit);
+    (tuples.into_iter().map(|tuple| element_of(view.paged.kind, tuple)).collect(), last)
 }
 
-/// Like [`scan`], in a sorted set whose tuples by hash have no ranks.
+/// Like [`scan`], in a sorted set whose tuples by hash have no ranks. A step over hidden tuples may be empty.
 fn scan_by_name(view: &PagedView<'_>, cursor: u64, count: usize) -> Reply {
     let unread = &hash_prefix(cursor)[..]..SCORES_START;
-    let (mut elements, is_cut) = members_by_name(view, unread, count.max(1), PIECE_BYTES);
+    let step = ReadLimit { count_max: count.max(1), bytes_max: PIECE_BYTES, may_be_empty: true };
+    let (mut elements, last) = members_by_name(view, unread, step);
     let mut cursor = 0;
-    if let Some((last, _)) = elements.last().filter(|_| is_cut) {
-        cursor = name_hash(last) + 1;
+    // After a fault the last name is wrong, and the pages at it would be loaded in vain.
+    if let Some(last) = last.filter(|_| !view.tuples.base().has_faults()) {
+        let after = successor(&last);
+        let (member, _) = element_of(view.paged.kind, (last, Bytes::new()));
+        cursor = name_hash(&member) + 1;
         // A cursor cannot separate the elements with one hash.
-        let after = successor(&element_tuple(view.paged.kind, last));
-        elements
-            .extend(members_by_name(view, &after[..]..&hash_prefix(cursor)[..], usize::MAX, usize::MAX).0);
+        let all = ReadLimit { count_max: usize::MAX, bytes_max: usize::MAX, ..step };
+        elements.extend(members_by_name(view, &after[..]..&hash_prefix(cursor)[..], all).0);
     }
     Reply::Scanned { elements: view.collect(elements), cursor }
 }
@@ -160,9 +163,9 @@ fn read_by_name(entry: &Entry, view: &PagedView<'_>, bookmark: Option<&Bookmark>
         return unchanged(Reply::Nil);
     }
     let first = bookmark.map(|bookmark| after(&bookmark.after)).unwrap_or_default();
-    let (mut elements, is_cut) =
-        members_by_name(view, &first[..]..&after(&through)[..], usize::MAX, PIECE_BYTES);
-    let has_more = defer_huge_element(&mut elements) || is_cut;
+    let limit = ReadLimit { count_max: usize::MAX, bytes_max: PIECE_BYTES, may_be_empty: false };
+    let (mut elements, last) = members_by_name(view, &first[..]..&after(&through)[..], limit);
+    let has_more = defer_huge_element(&mut elements) || last.is_some();
     let next =
         elements.last().filter(|_| has_more).map(|(last, _)| Bookmark { kind, after: last.clone(), through });
     unchanged(Reply::Piece(Box::new(Piece {

@@ -273,3 +273,25 @@ fn scattered_members_get_a_tombstone_only_if_their_leaves_do_not_fit() {
         assert_eq!(store.has_range_tombstones(), has_tombstone, "{count} of {length}");
     }
 }
+
+#[test]
+fn reads_pass_hidden_twins_in_bounded_steps() {
+    const BYTES: usize = 2_000;
+    let extensions = Some(PageExtensions { removal_bytes: 1 << 20, ..PageExtensions::default() });
+    let mut store = Store::new(PageSizes { extensions, ..PageSizes::default() });
+    for first in (0..9_000).step_by(3_000) {
+        store.run(add_members(first..first + 3_000, BYTES));
+        store.settle();
+    }
+    // Only the member with the last hash remains.
+    let hash = |number: &usize| xxhash_rust::xxh3::xxh3_64(&member(*number, BYTES));
+    let kept = (0..9_000).max_by_key(hash).unwrap();
+    store.run(remove_ranks(kept as i64 + 1, -1));
+    store.run(remove_ranks(0, -2));
+    let scan = PieceCommand::Scan { kind: Kind::SortedSet, cursor: 0, count: 7 };
+    let Reply::Scanned { elements, cursor } = store.run(Command::Piece(scan)) else { panic!() };
+    assert!(elements.is_empty() && cursor > 0 && store.loaded < 150, "{} pages", store.loaded);
+    store.run(Command::Piece(PieceCommand::Read(None)));
+    assert!(store.rounds < 25, "{} rounds", store.rounds);
+    assert!(store.scanned_members() == [member(kept, BYTES)]);
+}

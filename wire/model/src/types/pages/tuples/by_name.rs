@@ -1,42 +1,84 @@
 //! Reads tuples by their names, while hidden [twins](crate::types::pages::twins) leave them without ranks.
 //!
 //! Invariant (I-355): a read returns every visible tuple up to its last one, and ends early only after it has
-//! found one. Hidden tuples count towards its size, since their pages are loaded too.
+//! found one, unless it may be empty. Hidden tuples count towards its size, since their pages are loaded too.
 
 use super::{Cursor, NO_TUPLES, Span, VisibleTuples};
 use crate::types::pages::name::PageRef;
 use crate::types::pages::run::{TUPLE_OVERHEAD_BYTES, TupleRun};
+use alloc::borrow::ToOwned;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::ops::Range;
 
+/// Most bytes of pages that one pass requests in its search for a visible tuple.
+const SEARCH_BYTES_MAX: usize = 8 << 20;
+/// The size that such a search assumes for the leaves of a missing branch.
+const BRANCH_LEAVES_BYTES: usize = 1 << 20;
+
+/// The point at which a read ends early.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadLimit {
+    /// The number of visible tuples.
+    pub count_max: usize,
+    /// The size of the examined tuples.
+    pub bytes_max: usize,
+    /// Whether it ends there even if it has found no visible tuple.
+    pub may_be_empty: bool,
+}
+
 /// A read in progress.
 struct NamedReading<'a> {
     names: Range<&'a [u8]>,
-    count_max: usize,
-    bytes_max: usize,
+    limit: ReadLimit,
     bytes: usize,
+    /// The name of the last examined tuple.
+    last: Vec<u8>,
+    /// Whether it has lacked a page after only hidden tuples, and so has raised its limit.
+    is_searching: bool,
     tuples: Vec<(Bytes, Bytes)>,
     /// Whether it has ended before the last of the names.
     is_cut: bool,
 }
 
+impl NamedReading<'_> {
+    /// Counts a missing page. Each pass repeats the earlier ones, so a search for the first visible tuple
+    /// requests as much again as it has examined.
+    fn skip_missing(&mut self, reference: PageRef) {
+        if !self.is_searching && self.tuples.is_empty() && self.bytes > self.limit.bytes_max {
+            self.is_searching = true;
+            self.limit.bytes_max = self.bytes + self.bytes.min(SEARCH_BYTES_MAX);
+        }
+        match reference.height {
+            0 => self.bytes += reference.bytes as usize,
+            1 if self.is_searching => self.bytes += BRANCH_LEAVES_BYTES,
+            // The size of the tuples below a branch is unknown, so later pages may not be needed.
+            _ => self.is_cut = true,
+        }
+    }
+}
+
 impl<'a> VisibleTuples<'a> {
-    /// The first tuples with these names, up to `count_max`, and until the examined ones exceed `bytes_max`.
-    /// Also returns whether further ones may follow.
+    /// The first tuples with these names. If further ones may follow, also the last name that it examined.
     pub fn read_by_name(
         &self,
         names: Range<&[u8]>,
-        count_max: usize,
-        bytes_max: usize,
-    ) -> (Vec<(Bytes, Bytes)>, bool) {
-        let mut reading =
-            NamedReading { names, count_max, bytes_max, bytes: 0, tuples: Vec::new(), is_cut: false };
+        limit: ReadLimit,
+    ) -> (Vec<(Bytes, Bytes)>, Option<Bytes>) {
+        let mut reading = NamedReading {
+            names,
+            limit,
+            bytes: 0,
+            last: Vec::new(),
+            is_searching: false,
+            tuples: Vec::new(),
+            is_cut: false,
+        };
         match self.base.tree {
             Some(root) => self.scan_page(root, Span::WHOLE, &mut reading),
             None => self.scan_leaf(&NO_TUPLES, Span::WHOLE, &mut reading),
         }
-        (reading.tuples, reading.is_cut)
+        (reading.tuples, reading.is_cut.then(|| reading.last.into()))
     }
 
     /// The greatest name before `name` in any layer, whether or not its tuple is visible.
@@ -57,8 +99,9 @@ impl<'a> VisibleTuples<'a> {
 
     /// Ends the read if it has enough.
     fn cut_if_full(&self, reading: &mut NamedReading<'_>) -> bool {
-        let has_result = !reading.tuples.is_empty() || self.base.has_faults();
-        let is_full = reading.tuples.len() >= reading.count_max || reading.bytes > reading.bytes_max;
+        let ReadLimit { count_max, bytes_max, may_be_empty } = reading.limit;
+        let has_result = may_be_empty || !reading.tuples.is_empty() || self.base.has_faults();
+        let is_full = reading.tuples.len() >= count_max || reading.bytes > bytes_max;
         reading.is_cut |= has_result && is_full;
         reading.is_cut
     }
@@ -69,12 +112,7 @@ impl<'a> VisibleTuples<'a> {
         if is_outside || self.cut_if_full(reading) {
             return;
         }
-        let Some(page) = self.base.page(reference) else {
-            // The size of the tuples below a branch is unknown, so later pages may not be needed.
-            reading.is_cut = reference.height > 0;
-            reading.bytes += reference.bytes as usize;
-            return;
-        };
+        let Some(page) = self.base.page(reference) else { return reading.skip_missing(reference) };
         if reference.height == 0 {
             return self.scan_leaf(page.tuples(), span, reading);
         }
@@ -94,6 +132,7 @@ impl<'a> VisibleTuples<'a> {
             && !self.cut_if_full(reading)
         {
             reading.bytes += TUPLE_OVERHEAD_BYTES + name.len();
+            name.clone_into(&mut reading.last);
             if let Some((name, content)) = self.pass(&mut cursors, name) {
                 reading.bytes += content.len();
                 reading.tuples.push((name, content));
