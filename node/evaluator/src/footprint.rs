@@ -28,6 +28,8 @@ pub(crate) struct CallFootprint(Arc<Mutex<CallUsage>>);
 #[derive(Debug, Default)]
 pub(crate) struct CallUsage {
     pub keys: BTreeSet<Key>,
+    /// The keys of its write commands, including those that have changed nothing.
+    targets: BTreeSet<Key>,
     pub faults: PageFaults,
     /// The patterns without a listing, in the order of their first use.
     unlisted: Vec<Pattern>,
@@ -46,6 +48,15 @@ impl CallFootprint {
             usage.keys.insert(key.clone());
         }
         Ok(())
+    }
+
+    /// Adds the key of a write command.
+    pub(crate) fn add_target(&self, key: &Key) {
+        self.usage().targets.insert(key.clone());
+    }
+
+    pub(crate) fn targets(&self) -> Vec<Key> {
+        self.usage().targets.iter().cloned().collect()
     }
 
     pub(crate) fn add_faults(&self, key: &Key, faults: BTreeSet<PageRef>) {

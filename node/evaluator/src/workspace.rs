@@ -139,6 +139,7 @@ impl Workspace {
             self.footprint.add_faults(key, faults);
             reply
         } else {
+            self.footprint.add_target(key);
             // Only a write needs its own copy of the value.
             let source = self.state.sources.get_mut(key).ok_or(Halt::Missing)?;
             let content = Arc::make_mut(&mut source.copy);
@@ -256,6 +257,12 @@ impl Workspace {
     /// The keys that this workspace or fork has written.
     pub fn written_keys(&self) -> impl Iterator<Item = &Key> {
         self.writes.keys()
+    }
+
+    /// The keys that this call has tried to write. A write that has changed nothing, such as the delete of an
+    /// absent key, can still be undone by an earlier one that arrives late.
+    pub fn targeted_keys(&self) -> Vec<Key> {
+        self.footprint.targets()
     }
 
     /// Sets the room for the replies of this workspace or fork.

@@ -271,7 +271,7 @@ fn claim_undeclared_keys(plan: &Plan<'_>, fork: &Workspace, verdict: Verdict) ->
     if !protected.is_empty() && fork.written_keys().any(|key| protected.contains(key)) {
         return Err(protected_keys::withheld().into());
     }
-    let writes = plan.session.undeclared_writes(fork.written_keys())?;
+    let writes = plan.session.undeclared_writes(fork.targeted_keys().iter())?;
     match plan.session.claim_keys(&writes) {
         KeyClaim::Granted => Ok(PlanEnding::Complete(verdict)),
         KeyClaim::Preceded => Ok(PlanEnding::Preceded(writes)),

@@ -18,6 +18,8 @@ const BLOCK: &str = "MULTI\nINCR count\nSET order paid\nEXEC\n";
 const DECLARING_SCRIPT: &str = "EVAL \"redis.call('SET', KEYS[1], 'paid')\" 1 order\n";
 /// It writes a key that it does not declare.
 const OPEN_SCRIPT: &str = "EVAL \"redis.call('INCR', KEYS[1]) redis.call('SET', 'order', 'paid')\" 1 count\n";
+/// It deletes a key that it does not declare.
+const OPEN_DELETE: &str = "EVAL \"return redis.call('DEL', 'order')\" 0\n";
 
 /// Makes the replicas refuse the requests of one client, which its gateway repeats.
 #[derive(Clone, Default)]
@@ -120,6 +122,16 @@ fn abandoned_command_of_any_kind_does_not_undo_a_later_write() {
     ] {
         check_order(abandoned, "SET order cancelled\n");
     }
+}
+
+#[test]
+fn script_waits_for_an_abandoned_block_although_its_delete_finds_nothing_yet() {
+    run_stalled(true, async |[mut leaving, mut client, ..], stall| {
+        stall.abandon(&mut leaving, BLOCK).await;
+        let (replies, ()) = tokio::join!(converse(&mut client, OPEN_DELETE), stall.end_soon());
+        assert_eq!(replies, [Frame::Integer(1)]);
+        assert_eq!(client.run("GET order").await, Frame::Null);
+    });
 }
 
 #[test]
