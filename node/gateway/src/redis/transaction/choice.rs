@@ -11,6 +11,7 @@ use super::write_order::WriteOrder;
 use crate::cause::Cause;
 use crate::config::Multi;
 use crate::fallbacks::Fallback;
+use anser_evaluator::Refusal;
 use anser_proto::consensus::limits::{KEYS_MAX, KeyLimits, TransactionLimit};
 
 /// What is known about a block before it runs.
@@ -153,6 +154,8 @@ impl Outline {
             Failure::TooLarge(
                 TransactionLimit::Keys(_) | TransactionLimit::KeyBytes(_) | TransactionLimit::CommandBytes,
             ) => Some(Fallback::Size),
+            // The scripts of a block share this limit in a transaction, but not per key.
+            Failure::Refused(Refusal::Writes) => Some(Fallback::Size),
             // A transaction may write a key's whole value, where a plain request holds only its commands.
             Failure::Store(error) if error.cause() == Cause::ValueTooLarge && is_plain => {
                 Some(Fallback::Size)

@@ -6,7 +6,6 @@ use super::Fallback::{Commands, ReadGrant, ReadLimit, Size};
 use super::WriteOrder::{Concurrent, QueuesLast};
 use super::*;
 use crate::store::StoreError;
-use anser_evaluator::Refusal;
 use anser_proto::consensus::limits::COMMAND_BYTES_MAX;
 
 /// Small commands on two keys of a linearizable keyspace, with the default settings.
@@ -99,6 +98,7 @@ fn only_limits_of_transactions_make_a_block_fall_back() {
         (PLAIN, Failure::TooLarge(TransactionLimit::ReplyBytes), Some(ReadLimit)),
         (PLAIN, Failure::TooLarge(TransactionLimit::CommandBytes), Some(Size)),
         (PLAIN, Failure::TooLarge(TransactionLimit::Keys(KEYS_MAX)), Some(Size)),
+        (Outline { scripts: Elsewhere, ..PLAIN }, Failure::Refused(Refusal::Writes), Some(Size)),
         (PLAIN, large_value(), Some(Size)),
         (Outline { fits_requests: false, ..PLAIN }, large_value(), None),
         (Outline { scripts: Elsewhere, ..PLAIN }, large_value(), None),
