@@ -175,7 +175,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
                 Err(Interruption::Restart(failure)) => failure,
             };
             self.has_conflict |= matches!(failure, CallFailure::Locked);
-            if self.host.now() >= self.deadline() {
+            if self.host.now() >= self.deadline() || self.is_in_vain() {
                 break CallOutcome::Failed(failure);
             }
             // The driver decides whether the run may be repeated. It keeps the age of the batch, which
@@ -350,6 +350,11 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         {
             call.deadline = call.deadline.max(until);
         }
+    }
+
+    /// Whether a large batch has lost all its clients. Its remaining locks would only hold up others.
+    fn is_in_vain(&self) -> bool {
+        self.is_large && self.members.iter().all(|member| self.host.is_abandoned(&member.call))
     }
 
     /// Adds waiting calls, and fails those whose time has ended. Returns whether the calls have changed.

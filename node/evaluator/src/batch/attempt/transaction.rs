@@ -71,6 +71,9 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
                 Comparison::Confirmed if self.drop_abandoned_calls() => is_late = false,
                 Comparison::Confirmed => break,
             }
+            if self.members.is_empty() {
+                return Err(CallFailure::Expired.into());
+            }
             // An evaluation must not predate the writes that it reads, or its TTLs would cut theirs short.
             // The seed stays, so that a script with random choices names the keys that are locked.
             self.environment.now_ms = self.host.environment().now_ms;
@@ -243,7 +246,7 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let lease = Rc::clone(&self.guesses.lease);
         lease.lengthen(self.driver.lease_ms());
         loop {
-            if lease.is_lost() {
+            if lease.is_lost() || self.is_in_vain() {
                 self.driver.cancel();
             }
             let parts = match self.driver.step() {

@@ -69,6 +69,8 @@ pub struct Gateway {
     pub leases_ms: RefCell<Vec<u64>>,
     /// The number of the call whose client has left.
     pub abandoned: Cell<Option<usize>>,
+    /// The number of waves of requests that precede its departure.
+    pub waves_before_departure: Cell<usize>,
     /// The number of peeks so far.
     pub peeks: Cell<usize>,
     registers: RefCell<BTreeMap<Key, Register>>,
@@ -446,6 +448,7 @@ impl BatchHost for Gateway {
 
     fn is_abandoned(&self, call: &BatchCall<Ticket>) -> bool {
         self.abandoned.get() == Some(call.ticket.0)
+            && self.requests.borrow().len() >= self.waves_before_departure.get()
     }
 
     fn finish(&self, Ticket(number, _): Ticket, outcome: CallOutcome<()>) {

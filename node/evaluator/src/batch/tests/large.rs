@@ -70,3 +70,13 @@ fn large_call_whose_client_has_left_gets_no_further_time() {
     assert_eq!(gateway.outcomes(), [CallOutcome::Failed(CallFailure::Expired)]);
     assert_eq!(gateway.count("lock"), 0);
 }
+
+#[test]
+fn large_run_locks_no_further_key_once_its_client_has_left() {
+    let gateway = Gateway::default();
+    gateway.abandoned.set(Some(0));
+    gateway.waves_before_departure.set(3);
+    gateway.run_declaring("k0", &[&on_keys("MSET", 2000, " v")]);
+    assert_eq!([gateway.count("replace"), gateway.count("release"), gateway.count("commit")], [256, 257, 0]);
+    assert!(matches!(gateway.outcomes()[..], [CallOutcome::Failed(_)]));
+}
