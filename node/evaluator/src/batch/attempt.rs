@@ -318,9 +318,9 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         self.members.len() < count
     }
 
-    /// The key of the queue, if the rehearsal has written it. Under contention even an unused one, so that all
-    /// gateways wait for the same key instead of wounding each other. For the same reason a declared key comes
-    /// next, since the undeclared ones, such as that of a new job, differ between equal calls.
+    /// The key of the queue, if the rehearsal has written it. Under contention even an unused one, so that
+    /// all gateways wait for the same key instead of wounding each other. For the same reason a declared key
+    /// comes next, since the undeclared ones, such as that of a new job, differ between equal calls.
     fn primary<'key>(&'key self, rehearsal: &'key BatchEvaluation) -> Option<&'key Key> {
         let is_written = |key: &&Key| rehearsal.writes.contains_key(*key);
         let is_contended = self.members.len() > 1 || self.has_conflict || self.conflicts > 0;
@@ -330,7 +330,8 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         queued.or_else(declared).or(rehearsal.writes.keys().next()).or(rehearsal.keys.first())
     }
 
-    /// The limits on the locked keys. The host has refused the calls without scripts that exceed the plain ones.
+    /// The limits on the locked keys. The host has refused the calls without scripts that exceed the plain
+    /// ones.
     fn lock_limits(&self) -> KeyLimits {
         if self.protocol.supports(Capability::LargeTransactions) {
             KeyLimits::SCRIPT

@@ -17,8 +17,8 @@ pub struct BatchCall<T> {
     pub keys: Vec<Key>,
     /// The key from which it moves an item, if it is a move.
     pub source: Option<Key>,
-    /// The keys that it tries to write, in order, if it is known to use several keys. Its batch then locks its
-    /// primary before any evaluation.
+    /// The keys that it tries to write, in order, if it is known to use several keys. Its batch then locks
+    /// its primary before any evaluation.
     pub written_keys: Vec<Key>,
     /// Whether it is known to write nothing.
     pub only_reads: bool,

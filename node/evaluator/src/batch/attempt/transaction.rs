@@ -1,8 +1,8 @@
 //! One run of a batch as a transaction: lock the primary, replace the secondaries' drafts, inspect the keys
 //! that it only reads, and commit.
 //!
-//! Invariant (I-65): the commit is sent only once every key of the last evaluation is locked or has passed its
-//! inspections, with the content that this evaluation has seen.
+//! Invariant (I-65): the commit is sent only once every key of the last evaluation is locked or has passed
+//! its inspections, with the content that this evaluation has seen.
 
 use super::unlocked::Comparison;
 use super::{BatchAttempt, CONFIRMATION_TIMEOUT_MIN, FOLLOW_UP_TIMEOUT_MIN, Waiting};
@@ -55,8 +55,8 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let mut evaluation = self.lock(&primary, rehearsal).await?;
         let mut drafts = Drafts::new(primary);
         let mut is_late = false;
-        // A wrong guess or a dropped call invalidates the evaluation. The locks stay, so no guess is wrong more
-        // than twice. The loop ends at the deadline, unless a repetition has fewer calls.
+        // A wrong guess or a dropped call invalidates the evaluation. The locks stay, so no guess is wrong
+        // more than twice. The loop ends at the deadline, unless a repetition has fewer calls.
         loop {
             match self.confirm(&mut drafts, &evaluation).await? {
                 // The evaluation stands until the lock of the contested key shows another content.
@@ -131,8 +131,8 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let evaluation = self.evaluate().await?;
         // An inspection would probably find these intents too, and cost a further wave.
         self.guesses.contest_busy_keys();
-        // Without a renewal of its lease, another gateway would abort this run, which would find that out only
-        // after it had locked all its keys.
+        // Without a renewal of its lease, another gateway would abort this run, which would find that out
+        // only after it had locked all its keys.
         if !self.guesses.lease.is_renewable()
             && self.is_wide()
             && !expects_wide

@@ -58,7 +58,8 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
                 evaluation = self.evaluate().await?;
                 continue;
             }
-            // A value has expired by the gateway's clock, but not at its replicas. Only a delete settles that.
+            // A value has expired by the gateway's clock, but not at its replicas. Only a delete settles
+            // that.
             if !evaluation.writes.is_empty() {
                 break;
             }

@@ -440,8 +440,8 @@ impl Pipeline {
     }
 
     /// A write with more keys than the window continues while it advances, however slowly, since it would
-    /// otherwise end half done. Not if its client may have given up. `long_success` is the result of a part of
-    /// a long write.
+    /// otherwise end half done. Not if its client may have given up. `long_success` is the result of a part
+    /// of a long write.
     fn prolong(&mut self, ticket: ReplyNumber, long_success: Option<bool>) {
         let mut is_advancing = self.replies.is_advancing(ticket);
         // A long write also continues after the failure of another part.

@@ -41,7 +41,8 @@ impl Default for SessionLimits {
 }
 
 impl Session {
-    /// The limits on the keys that the commands of a transaction name. Those that it locks have a further one.
+    /// The limits on the keys that the commands of a transaction name. Those that it locks have a further
+    /// one.
     pub(crate) fn key_limits(&self, has_scripts: bool) -> KeyLimits {
         if has_scripts && self.has_large_transactions() { KeyLimits::USED } else { KeyLimits::PLAIN }
     }
