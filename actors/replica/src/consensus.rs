@@ -22,7 +22,7 @@ use anser_model::state::register::{
     Ballot, Paging, Proposal, ProposalId, ProposeStep, ProposingReplica, Register, Request, Room,
 };
 use anser_model::types::operation::{Entry, Kind, PAGED_BYTES_MAX};
-use anser_model::types::pages::{Pages, is_page_key};
+use anser_model::types::pages::{PageSizes, Pages, is_page_key};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
 use anser_proto::consensus::register::{RegisterAction, RegisterReply, RegisterRequest};
@@ -116,7 +116,7 @@ impl RegisterStep<'_> {
             self.check_room(&register, &learned, encoded, Need::Needed)?;
             register.merge(&learned);
         }
-        let paging = Paging { sizes: Some(self.shard.paging), pages };
+        let paging = Paging { sizes: Some(self.page_sizes()), pages };
         let proposer = self.proposer(now, &register, lacks_room);
         let step = register.propose_paged(&proposer, prepared, requests, paging);
         let id = register.accepted_id();
@@ -146,9 +146,15 @@ impl RegisterStep<'_> {
         Ok(())
     }
 
+    /// The configured thresholds, without the extensions until every member can decode them.
+    fn page_sizes(&self) -> PageSizes {
+        let sizes = self.shard.config.limits.paging;
+        PageSizes { extensions: sizes.extensions.filter(|_| self.shard.may_extend_pages), ..sizes }
+    }
+
     fn warn_if_large(&mut self, register: &Register) {
         let Some(entry) = register.entry().filter(|entry| entry.value.kind() != Kind::String) else { return };
-        if entry.value.kind() == Kind::Stream && self.shard.paging.extensions.is_some() {
+        if entry.value.kind() == Kind::Stream && self.page_sizes().extensions.is_some() {
             return;
         }
         let keyspace = self.operation.tree().keyspace;

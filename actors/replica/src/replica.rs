@@ -287,8 +287,7 @@ impl Replica {
             Fact::ClusterProtocol(version) => {
                 shard.disk_space.is_reported = version.supports(Capability::SpaceReports);
                 shard.reports_hidden_writes = version.supports(Capability::HiddenWrites);
-                let may_extend = version.supports(Capability::PageExtensions);
-                shard.paging.extensions = shard.config.limits.paging.extensions.filter(|_| may_extend);
+                shard.may_extend_pages = version.supports(Capability::PageExtensions);
             }
             Fact::LossAccepted(accepted) => {
                 shard.discard_numbers_after(&accepted, out);

@@ -34,7 +34,6 @@ use alloc::vec::Vec;
 use anser_machine::{DiskRequest, FrozenMemtable, Lsn, Now, Outbox, PinEnd, StoredTable, TableId};
 use anser_model::merkle::{Fingerprint, MerkleTree, TreeId};
 use anser_model::ring::Record;
-use anser_model::types::pages::PageSizes;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
 use anser_proto::replicate::{KeySpan, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
@@ -143,8 +142,8 @@ pub(crate) struct Shard {
     pub disk_space: ShardSpace,
     /// Whether every member understands `ReplicaReply::Hidden`.
     pub reports_hidden_writes: bool,
-    /// The configured thresholds, without the extensions until every member can decode them.
-    pub paging: PageSizes,
+    /// Whether every member can decode the extensions of paged collections.
+    pub may_extend_pages: bool,
     pub tombstones: TombstoneIndex,
     /// See [`anser_machine::ClockOffsets::confirmed_base_ms`].
     pub confirmed_base_ms: Option<i64>,
@@ -174,7 +173,7 @@ impl Shard {
             log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: ShardSpace::ENOUGH,
             reports_hidden_writes: false,
-            paging: PageSizes { extensions: None, ..config.limits.paging },
+            may_extend_pages: false,
             tombstones: TombstoneIndex::default(),
             confirmed_base_ms: None,
             waiters: Waiters::default(),

@@ -16,7 +16,7 @@ use anser_model::ring::Permission;
 use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::drivers::retry::{Attempt, RetryRoute, RetryStep};
+use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryRoute, RetryStep};
 use anser_proto::{Body, Envelope, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -97,9 +97,7 @@ impl Store {
                     let is_awaited = delivery.is_awaited(driver) && !self.is_removed();
                     // It may wait for days, while the requests for healthy keys need the admission.
                     admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
-                    // A patient write gets no longer attempts, which could outlast its client by as much.
-                    let is_slow_reply = has_timed_out && driver.awaits_kept_reply();
-                    asking_time = if is_slow_reply { slow_reply_time(asking_time, timeout) } else { timeout };
+                    asking_time = next_asking_time(driver, has_timed_out, asking_time, timeout);
                     let usual_time = persistence_time.saturating_sub(elapsed).min(timeout);
                     let time = if is_awaited { asking_time } else { usual_time };
                     if !driver.prolong(time, elapsed) {
@@ -252,4 +250,10 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         self.0.decrement(1);
     }
+}
+
+/// The time of the next attempt of a request in doubt. Only a kept reply gets more after a timeout, since any
+/// other write could outlast its client by as much.
+fn next_asking_time(driver: &RetryDriver, has_timed_out: bool, last: Duration, usual: Duration) -> Duration {
+    if has_timed_out && driver.awaits_kept_reply() { slow_reply_time(last, usual) } else { usual }
 }

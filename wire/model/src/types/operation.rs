@@ -37,13 +37,13 @@ pub use command::{
     TrimThreshold,
 };
 pub use content::DecodedImage;
-pub use edit::{Edit, Edits, RemovedRange};
+pub use edit::{Edit, Edits};
 pub use environment::Environment;
 pub(crate) use execution::{DRAFT_EXTRA_BYTES, EDITS_BYTES_MAX, execute_over, is_all_or_nothing, is_refused};
 pub use execution::{REQUEST_REPLY_BYTES_MAX, count_commands, execute, run_request};
 pub use image::{Image, ImageDigest};
 pub use kind::Kind;
-pub use paged::{PAGED_BYTES_MAX, Paged};
+pub use paged::{PAGED_BYTES_MAX, Paged, RemovedRange};
 pub use score::Score;
 pub use stream::{
     ConsumerInfo, ConsumerTimes, GroupInfo, GroupPosition, PendingEntry, STREAM_NAME_BYTES_MAX, StreamCopy,

@@ -113,8 +113,6 @@ async fn submit(
     }
     check_named_keys(plan).map_err(Failure::TooLarge)?;
     let deadline = start_by + plan.lock_wait;
-    let written_keys = certain_writes(plan);
-    let needs_locks = !written_keys.is_empty();
     let submission = Submission {
         caller: session.caller()?,
         ending: session.ending.clone(),
@@ -126,17 +124,17 @@ async fn submit(
         shared_run_max: session.service.limits.shared_run_max,
         keys: plan.declared_keys(),
         source: source(plan),
-        written_keys,
+        written_keys: certain_writes(plan),
         only_reads: plan.items.iter().all(only_reads),
         // A repeated call keeps its age, or newer transactions could win against it forever.
         began: plan.overdue_since.unwrap_or_else(|| session.store().stamp()),
         deadline,
         is_brief: plan.items.len() <= BRIEF_ITEMS_MAX && plan.items.iter().all(is_simple),
     };
-    let mut inbox = session.service.batches.submit(session.store(), submission);
     // Without a rehearsal, no message precedes the first lock. Only the batch can tell whether that is late
     // because of contention or because of a fault.
-    let heard_by = if needs_locks { deadline + DIAGNOSIS_WAIT } else { deadline };
+    let heard_by = if submission.written_keys.is_empty() { deadline } else { deadline + DIAGNOSIS_WAIT };
+    let mut inbox = session.service.batches.submit(session.store(), submission);
     let mut message = match session.store().wait_to_start(heard_by, inbox.recv()).await {
         Ok(message) => message,
         Err(_) if Instant::now() >= deadline => return Err(StoreError::Locked.into()),

@@ -1,9 +1,8 @@
 //! The changes that a command makes, and their effect on a value that is not replicated by merging.
 
-use super::{Collection, Entry, Environment, Expiry, Kind, Revision, Value};
+use super::{Collection, Entry, Environment, Expiry, Kind, RemovedRange, Revision, Value};
 use alloc::boxed::Box;
 use bytes::Bytes;
-use core::ops::Range;
 use smallvec::SmallVec;
 
 /// The edits of one command, in order. Empty if the key is unchanged. They name each element at most
@@ -49,16 +48,6 @@ pub enum Edit {
     Expire(Option<u64>),
     /// Removes consecutive elements of a paged collection. No other edit of the command names one of them.
     RemoveRange(Box<RemovedRange>),
-}
-
-/// The elements that a range tombstone is to hide.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RemovedRange {
-    /// The names of their tuples.
-    pub(super) names: Range<Bytes>,
-    pub(super) count: usize,
-    /// Their size, as in [`Collection::payload_bytes`].
-    pub(super) payload_bytes: usize,
 }
 
 impl Edit {

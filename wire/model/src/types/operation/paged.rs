@@ -11,7 +11,6 @@
 //! numbers.
 
 use super::collection::{Collection, element_bytes};
-use super::edit::RemovedRange;
 use super::kind::Kind;
 use super::score::Score;
 use crate::types::pages::twins::{
@@ -20,6 +19,7 @@ use crate::types::pages::twins::{
 use crate::types::pages::{Layer, RangeTombstone, TupleChange, UNSIZED_BYTES_MAX};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Largest [size](Collection::payload_bytes) of a paged collection, except for a stream from protocol 7.
@@ -50,6 +50,16 @@ pub(super) struct ElementChange {
     pub name: Bytes,
     pub old: Option<Bytes>,
     pub new: Option<Bytes>,
+}
+
+/// The elements that a range tombstone is to hide.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemovedRange {
+    /// The names of their tuples.
+    pub(super) names: Range<Bytes>,
+    pub(super) count: usize,
+    /// Their size, as in [`Collection::payload_bytes`].
+    pub(super) payload_bytes: usize,
 }
 
 impl Paged {

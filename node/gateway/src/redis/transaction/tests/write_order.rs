@@ -318,7 +318,13 @@ fn source_that_may_also_gain_data_keeps_its_job_if_a_push_is_refused() {
                 tokio::time::resume();
                 client.run(store).await;
                 client.exec(large_block(request(last)).into_iter().chain(rewrite)).await;
-                assert_eq!(client.run(has_job).await, Frame::Integer(1), "{store}, {has_room}");
+                // A final transaction may add more than a single request, and then moves the job.
+                let has_moved = client.run("ZCARD sorted").await == Frame::Integer(3) && has_room;
+                assert_eq!(
+                    client.run(has_job).await,
+                    Frame::Integer((!has_moved).into()),
+                    "{store}, {has_room}"
+                );
             });
         }
     }

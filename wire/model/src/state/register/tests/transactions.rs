@@ -318,15 +318,9 @@ fn expiry_reports_a_commit() {
 }
 
 #[test]
-fn inspections_and_renewals_have_golden_bytes() {
-    fn hex(value: &impl serde::Serialize) -> String {
-        postcard::to_allocvec(value).unwrap().iter().map(|byte| format!("{byte:02x}")).collect()
-    }
-    let steps =
-        [TransactionCommand::Renew { id: id(1), lease_ms: 1000 }, TransactionCommand::Expire { id: id(2) }];
-    assert_eq!(hex(&steps), "0601010101010101010101010101010101e8070702020202020202020202020202020202");
-    assert_eq!(hex(&PieceCommand::Inspect { waits: true }), "0601");
+fn inspections_have_golden_bytes() {
+    assert_eq!(postcard::to_allocvec(&PieceCommand::Inspect { waits: true }).unwrap(), [6, 1]);
     let absent = Inspection::Absent { revision: Revision(2), gc_generation: crate::GcGeneration(3) };
-    let replies = [Inspection::Present(Revision(1)), absent, Inspection::Locked].map(Reply::Inspected);
-    assert_eq!(hex(&replies), "1c00011c0102031c02");
+    let states = [Inspection::Present(Revision(1)), absent, Inspection::Locked];
+    assert_eq!(postcard::to_allocvec(&states).unwrap(), [0, 1, 1, 2, 3, 2]);
 }

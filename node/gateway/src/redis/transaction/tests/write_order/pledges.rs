@@ -36,7 +36,8 @@ async fn large_removals(client: &mut Client<'_>) -> Vec<Request> {
 
 #[test]
 fn removal_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_value() {
-    let read_and_push = "redis.call('LRANGE', KEYS[1], 0, -1) redis.call('RPUSH', KEYS[1], 'a')";
+    let read_and_push = "local all = {} for i = 1, 4 do all[i] = redis.call('LRANGE', KEYS[1], 0, -1) end \
+                         redis.call('RPUSH', KEYS[1], 'a') return all";
     let additions = [
         (2, vec![request("LRANGE list 0 -1"), request("RPUSH list a")]),
         (2, vec![eval(read_and_push, "1 list")]),
