@@ -11,7 +11,7 @@ use crate::step::KeyStep;
 use anser_model::Key;
 use anser_model::key::KEY_BYTES_MAX;
 use anser_model::types::operation::{
-    COMMANDS_MAX, Command, Environment, KeyCommand, Kind, Reply, Revision, is_absent_delete,
+    COMMANDS_MAX, Command, EditLimits, Environment, KeyCommand, Kind, Reply, Revision, is_absent_delete,
 };
 use anser_resp::{Frame, Pattern, Pop};
 use bytes::Bytes;
@@ -28,6 +28,8 @@ pub struct WorkspaceLimits {
     pub written_bytes_max: usize,
     /// More writes to one key are replaced with a write of their result.
     pub key_writes_max: usize,
+    /// The limits of one large collection.
+    pub edits: EditLimits,
 }
 
 impl Default for WorkspaceLimits {
@@ -37,6 +39,7 @@ impl Default for WorkspaceLimits {
             written_bytes_max: WRITTEN_BYTES_MAX,
             // Their request also holds a condition, or a step of a transaction.
             key_writes_max: COMMANDS_MAX - 1,
+            edits: EditLimits::Largest,
         }
     }
 }
@@ -147,7 +150,8 @@ impl Workspace {
             let needs_tombstone =
                 !self.state.is_open && is_absent_delete(&command, content.entry.as_ref(), &self.environment);
             let old_expiry_ms = content.entry.as_ref().and_then(|entry| entry.expires_at_ms);
-            let (reply, faults, has_changed) = content.execute(&command, &source.pages, &self.environment);
+            let (reply, faults, has_changed) =
+                content.execute(&command, &source.pages, &self.environment, self.limits.edits);
             self.footprint.add_faults(key, faults);
             let is_repeated = self.writes.get(key).and_then(|writes| writes.last()) == Some(&DELETE);
             if has_changed {
@@ -268,6 +272,11 @@ impl Workspace {
     /// Sets the room for the replies of this workspace or fork.
     pub fn limit_replies(&mut self, bytes_max: usize) {
         self.limits.reply_bytes_max = bytes_max;
+    }
+
+    /// Sets the limits of large collections for this workspace or fork.
+    pub fn limit_edits(&mut self, limits: EditLimits) {
+        self.limits.edits = limits;
     }
 
     /// Counts a reply that the caller keeps until the commit.

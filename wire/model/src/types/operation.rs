@@ -36,7 +36,7 @@ pub use command::{
     SortedSetCommand, StreamCommand, StreamTrim, StringCommand, Summary, TransactionCommand, TransactionId,
     TrimThreshold,
 };
-pub use content::DecodedImage;
+pub use content::{DecodedImage, EditLimits};
 pub use edit::{Edit, Edits};
 pub use environment::Environment;
 pub(crate) use execution::{DRAFT_EXTRA_BYTES, EDITS_BYTES_MAX, execute_over, is_all_or_nothing, is_refused};

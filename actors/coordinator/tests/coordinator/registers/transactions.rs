@@ -160,7 +160,7 @@ fn older_transaction_wounds_whatever_the_holder_has_renewed() {
 }
 
 #[test]
-fn primary_is_not_resolved_while_its_lease_is_renewed() {
+fn primary_is_resolved_only_at_the_end_of_a_prolonged_lease() {
     // Renewals have prolonged it beyond the longest claim.
     let mut bank = locked_by(lease(HOLDER, None, 8000));
     bank.rig.wall_ms += 7999;

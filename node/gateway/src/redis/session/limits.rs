@@ -1,7 +1,7 @@
 //! The limits of blocks and scripts. They are no settings, but tests lower them.
 
 use super::Session;
-use anser_model::types::operation::COMMANDS_MAX;
+use anser_model::types::operation::{COMMANDS_MAX, EditLimits};
 use anser_proto::Capability;
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, KeyLimits};
 use std::time::Duration;
@@ -51,6 +51,14 @@ impl Session {
     pub(crate) fn block_bytes_max(&self) -> usize {
         let bytes_max = self.service.limits.block_bytes_max;
         if self.has_large_transactions() { bytes_max } else { bytes_max.min(UNRENEWED_BYTES_MAX) }
+    }
+
+    /// The limits of a large collection that every replica grants.
+    pub(crate) fn certain_edit_limits(&self) -> EditLimits {
+        match self.store().cluster_version().supports(Capability::PageExtensions) {
+            true => EditLimits::Certain,
+            false => EditLimits::Unextended,
+        }
     }
 
     fn has_large_transactions(&self) -> bool {

@@ -237,6 +237,10 @@ async fn evaluate(
     purpose: Purpose,
     mut fork: Workspace,
 ) -> (Evaluated, Result<PlanEnding, Failure>) {
+    // A block removes data once the rehearsal of its addition has passed, so no replica may grant less.
+    if purpose == Purpose::Rehearsal {
+        fork.limit_edits(plan.session.certain_edit_limits());
+    }
     let result = run(plan, &mut fork).await;
     let unlisted = fork.unlisted();
     // Even a failure may follow from an incomplete listing.

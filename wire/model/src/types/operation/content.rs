@@ -24,6 +24,17 @@ pub struct DecodedImage {
     frozen: Layer,
 }
 
+/// The limits that an evaluation assumes for the edits of a large collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EditLimits {
+    /// The most that a replica may grant. One that grants less rejects the write and its transaction.
+    Largest,
+    /// Those that a replica grants whatever flush is pending.
+    Certain,
+    /// Those of a cluster before protocol 7.
+    Unextended,
+}
+
 impl Image {
     /// `None` if the image is malformed.
     pub fn decode(&self) -> Option<DecodedImage> {
@@ -63,18 +74,16 @@ impl DecodedImage {
     }
 
     /// Like [`DecodedImage::read`], for any command. It also returns whether the command has changed the key.
-    ///
-    /// It may use every extension, since the result is never stored. A replica that may not use them yet
-    /// rejects the write, and with it the whole transaction.
     pub fn execute(
         &mut self,
         command: &Command,
         pages: &Pages,
         environment: &Environment,
+        limits: EditLimits,
     ) -> (Reply, BTreeSet<PageRef>, bool) {
         let mut base = BaseLayers::new(self.tree, Some(&self.frozen), pages);
-        base.extensions = Some(PageExtensions::default());
-        base.extra_edits_bytes = DRAFT_EXTRA_BYTES;
+        base.extensions = (limits != EditLimits::Unextended).then(PageExtensions::default);
+        base.extra_edits_bytes = if limits == EditLimits::Largest { DRAFT_EXTRA_BYTES } else { 0 };
         let (reply, revision) = execute_over(command, &mut self.entry, &base, environment);
         (reply, base.into_faults(), revision.is_some())
     }

@@ -106,6 +106,7 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
         reply_bytes_max: random.usize(400..3000) + 24 * value_bytes * usize::from(is_large),
         written_bytes_max: random.usize(200..2000) + 8 * value_bytes * usize::from(is_large),
         key_writes_max: random.usize(1..5),
+        ..anser_evaluator::WorkspaceLimits::default()
     };
     let limits = SessionLimits {
         workspace,

@@ -306,7 +306,7 @@ fn rewrites_of_source() -> [(&'static str, Vec<Request>, &'static str); 3] {
 
 #[test]
 fn source_that_may_also_gain_data_keeps_its_job_if_a_push_is_refused() {
-    let zadd = format!("ZADD sorted 1 {} 2 {}", "x".repeat(5 << 20), "y".repeat(5 << 20));
+    let zadd = format!("ZADD sorted 1 {}", "x".repeat(7 << 20));
     for (has_room, last) in [(false, "HSET c state queued"), (true, &zadd)] {
         for (store, rewrite, has_job) in rewrites_of_source() {
             let fault = move |execute: &ExecuteRequest| {
@@ -318,13 +318,7 @@ fn source_that_may_also_gain_data_keeps_its_job_if_a_push_is_refused() {
                 tokio::time::resume();
                 client.run(store).await;
                 client.exec(large_block(request(last)).into_iter().chain(rewrite)).await;
-                // A final transaction may add more than a single request, and then moves the job.
-                let has_moved = client.run("ZCARD sorted").await == Frame::Integer(3) && has_room;
-                assert_eq!(
-                    client.run(has_job).await,
-                    Frame::Integer((!has_moved).into()),
-                    "{store}, {has_room}"
-                );
+                assert_eq!(client.run(has_job).await, Frame::Integer(1), "{store}, {has_room}");
             });
         }
     }

@@ -85,7 +85,10 @@ fn image_evaluates_a_large_trim_like_its_register() {
     let mut store = long_list();
     let mut content = store.register.guess().decode().unwrap();
     let pages = store.load_all();
-    assert_eq!(content.execute(&trim(-2, -1), &pages, &ENVIRONMENT), (Reply::Done, BTreeSet::new(), true));
+    assert_eq!(
+        content.execute(&trim(-2, -1), &pages, &ENVIRONMENT, crate::types::operation::EditLimits::Largest),
+        (Reply::Done, BTreeSet::new(), true)
+    );
     store.run(trim(-2, -1));
     assert_eq!(content.entry.unwrap().value.payload_bytes(), store.payload_bytes());
 }

@@ -4,6 +4,7 @@ use super::super::threads::{Fault, run, run_with_faults, run_with_service};
 use super::super::{Client, Request, Setup, eval, is_error, request};
 use super::{is_check, is_pledged, is_write, moving_block, padding, written_keys};
 use anser_model::types::operation::{Command, Rejection};
+use anser_proto::Version;
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -67,6 +68,21 @@ fn removal_does_not_run_if_pushes_to_a_large_collection_exceed_a_transaction() {
         assert!(is_error(&reply, "EXECABORT"), "{reply:?}");
         assert_eq!(client.run("LLEN source").await, Frame::Integer(1));
     });
+}
+
+#[test]
+fn removal_does_not_run_if_its_additions_need_more_room_than_every_replica_grants() {
+    for version in [Version::SIX, Version::SEVEN] {
+        Setup::real(true).run(async |client| {
+            client.fake.cluster_version.set(version);
+            client.run("RPUSH source a").await;
+            let member = "x".repeat(30 << 10);
+            let additions = (0..400).map(|number| request(&format!("ZADD sorted 1 {number}{member}")));
+            let block = [request("DEL source")].into_iter().chain(additions).chain(padding());
+            assert!(is_error(&client.exec(block).await, "EXECABORT"), "{version}");
+            assert_eq!(client.run("LLEN source").await, Frame::Integer(1), "{version}");
+        });
+    }
 }
 
 #[test]
