@@ -89,7 +89,7 @@ fn edit_paged(paged: &mut Paged, edits: Edits, base: &BaseLayers<'_>) -> Result<
         return Ok(());
     }
     let bytes_max = EDITS_BYTES_MAX + base.extra_edits_bytes;
-    // A copy shares the layer's buffers, which then cannot grow in place.
+    // Only a command that may have to be undone pays for a copy of the layer's segments.
     let may_exceed = !ranges.is_empty() || paged.edits.bytes() + EDITS_PER_ELEMENT_MAX * bytes > bytes_max;
     let original = may_exceed.then(|| paged.clone());
     for (tombstone, removed) in ranges {

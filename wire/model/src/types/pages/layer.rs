@@ -9,53 +9,36 @@
 //! ```
 
 use super::run::{RunWriter, TUPLE_OVERHEAD_BYTES, TupleRun};
+use super::segments::{ADDS, REMOVES, SegmentedRun, TupleChange, effect_of};
 use super::tombstones::{RangeTombstone, RangeTombstones};
 use super::twins::{SCORE_PREFIX_BYTES, hashed_member, twin_by_score};
 use crate::encoding::{ByteReader, put_length};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use bytes::{Bytes, BytesMut};
-
-const REMOVES: u8 = 0;
-const REPLACES: u8 = 1;
-const ADDS: u8 = 2;
-/// A larger layer is not copied for an addition at its end, or the pushes of one transaction would take
-/// quadratic time.
-const COPIED_BYTES_MAX: usize = 64 << 10;
+use bytes::Bytes;
 
 /// The edits of a paged collection, in the order of their tuples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layer {
-    pub(super) tuples: TupleRun,
-    effects: Bytes,
+    pub(super) tuples: SegmentedRun,
     /// They hide no edit of this layer. An edit within one of them adds its tuple.
     pub(super) tombstones: RangeTombstones,
 }
 
-/// A change of one tuple.
-#[derive(Debug)]
-pub(crate) struct TupleChange {
-    pub name: Bytes,
-    /// `None` removes the tuple.
-    pub content: Option<Bytes>,
-    /// Whether the tuple was visible before, in any layer.
-    pub existed: bool,
-}
-
 impl Layer {
     pub(crate) const fn new() -> Layer {
-        Layer { tuples: TupleRun::new(), effects: Bytes::new(), tombstones: RangeTombstones::new() }
+        Layer { tuples: SegmentedRun::new(), tombstones: RangeTombstones::new() }
     }
 
     /// The encoded size.
     pub fn bytes(&self) -> usize {
-        let suffix_bytes = self.effects.len() + self.tombstones.encoded().len();
-        if suffix_bytes == 0 { 0 } else { self.tuples.encoded_bytes() + suffix_bytes }
+        let is_empty = self.tuples.len() == 0 && self.tombstones.is_empty();
+        if is_empty { 0 } else { self.tuples.encoded_bytes() + self.tombstones.encoded().len() }
     }
 
     /// The encoded size that the layer would have after the removal of these distinct, visible tuples.
     pub(crate) fn bytes_after_removal(&self, names: &[Bytes]) -> usize {
-        let mut bytes = self.tuples.encoded_bytes() + self.effects.len() + self.tombstones.encoded().len();
+        let mut bytes = self.tuples.encoded_bytes() + self.tombstones.encoded().len();
         for name in names {
             // The overhead includes the first byte of the name's length, which is a varint.
             let length_bytes = (name.len().max(1).ilog2() / 7) as usize;
@@ -65,7 +48,7 @@ impl Layer {
                 continue;
             };
             // The content goes, and so does the edit if no layer below has the tuple.
-            let dropped_bytes = if self.effects.get(index) == Some(&ADDS) { edit_bytes } else { 0 };
+            let dropped_bytes = if self.tuples.effect(index) == Some(ADDS) { edit_bytes } else { 0 };
             bytes = bytes.saturating_sub(dropped_bytes + self.tuples.tuple(index).1.len());
         }
         bytes
@@ -84,13 +67,13 @@ impl Layer {
         let mut tuples = RunWriter::default();
         let mut effects = Vec::new();
         let hidden_members = self.members_below(&tombstone);
-        for (index, effect) in self.effects.iter().enumerate() {
+        for index in 0..self.tuples.len() {
             let (name, content) = self.tuples.tuple(index);
             if tombstone.covers(name) {
                 continue;
             }
-            let mut is_written = *effect != REMOVES;
-            let mut is_below = *effect != ADDS;
+            let mut is_written = self.tuples.effect(index) != Some(REMOVES);
+            let mut is_below = self.tuples.effect(index) != Some(ADDS);
             if let Some(member) = hashed_member(name).filter(|_| tombstone.hides_twins) {
                 is_written &= !twin_by_score(name, content).is_some_and(|twin| tombstone.covers(&twin));
                 is_below &= !hidden_members.contains(member);
@@ -100,8 +83,7 @@ impl Layer {
                 effects.push(effect);
             }
         }
-        self.tuples = tuples.finish();
-        self.effects = effects.into();
+        self.tuples = SegmentedRun::of(tuples.finish(), effects.into());
         self.tombstones.add(tombstone);
     }
 
@@ -112,7 +94,7 @@ impl Layer {
             return BTreeSet::new();
         }
         let covered = self.tuples.rank(&tombstone.names.start)..self.tuples.rank(&tombstone.names.end);
-        let below = covered.filter(|index| self.effects.get(*index) != Some(&ADDS));
+        let below = covered.filter(|index| self.tuples.effect(*index) != Some(ADDS));
         below.filter_map(|index| self.tuples.name(index)?.get(SCORE_PREFIX_BYTES..)).collect()
     }
 
@@ -124,53 +106,12 @@ impl Layer {
     /// Applies changes to distinct tuples.
     pub(crate) fn change(&mut self, mut changes: Vec<TupleChange>) {
         changes.sort_unstable_by(|left, right| left.name.cmp(&right.name));
-        let follows_all = |first: &TupleChange| self.tuples.rank(&first.name) == self.tuples.len();
-        if self.bytes() > COPIED_BYTES_MAX && changes.first().is_some_and(follows_all) {
-            self.append(changes);
-        } else {
-            *self = self.with(changes);
-        }
-    }
-
-    /// Adds sorted changes that follow all edits. The buffers grow in place unless they are shared.
-    fn append(&mut self, changes: Vec<TupleChange>) {
-        let mut effects = BytesMut::from(core::mem::take(&mut self.effects));
-        let mut tuples = RunWriter::default();
-        for TupleChange { name, content, existed } in changes {
-            let Some(effect) = effect_of(content.is_some(), existed) else { continue };
-            effects.extend_from_slice(&[effect]);
-            tuples.push(&name, &content.unwrap_or_default());
-        }
-        self.tuples.append(tuples);
-        self.effects = effects.freeze();
-    }
-
-    /// This layer with sorted changes.
-    fn with(&self, changes: Vec<TupleChange>) -> Layer {
-        let count = self.tuples.len() + changes.len();
-        let added_bytes: usize = changes.iter().map(TupleChange::bytes).sum();
-        let mut tuples = RunWriter::with_capacity(count, self.bytes() + added_bytes);
-        let mut effects = Vec::with_capacity(count);
-        let mut copied = 0;
-        for TupleChange { name, content, existed } in changes {
-            let index = self.tuples.rank(&name).max(copied);
-            tuples.copy(&self.tuples, copied..index);
-            effects.extend_from_slice(self.effects.get(copied..index).unwrap_or_default());
-            let is_edited = self.tuples.name(index) == Some(&name);
-            copied = index + usize::from(is_edited);
-            let is_below = if is_edited { self.effects.get(index) != Some(&ADDS) } else { existed };
-            let Some(effect) = effect_of(content.is_some(), is_below) else { continue };
-            effects.push(effect);
-            tuples.push(&name, &content.unwrap_or_default());
-        }
-        tuples.copy(&self.tuples, copied..self.tuples.len());
-        effects.extend_from_slice(self.effects.get(copied..).unwrap_or_default());
-        Layer { tuples: tuples.finish(), effects: effects.into(), tombstones: self.tombstones.clone() }
+        self.tuples.change(&changes);
     }
 
     /// The tuple that an edit writes; `None` if it removes the tuple.
     pub(super) fn written(&self, index: usize) -> Option<(Bytes, Bytes)> {
-        (*self.effects.get(index)? != REMOVES).then(|| self.tuples.shared_tuple(index))
+        (self.tuples.effect(index)? != REMOVES).then(|| self.tuples.shared_tuple(index))
     }
 
     /// The last tuple before a name that this layer writes.
@@ -178,22 +119,11 @@ impl Layer {
         (0..self.tuples.rank(name)).rev().find_map(|index| self.written(index))
     }
 
-    /// For each edit, the net number of tuples that it and the earlier ones add.
-    pub(super) fn running_growth(&self) -> Vec<isize> {
-        let mut growth = 0;
-        let add = |effect: &u8| {
-            growth += isize::from(*effect) - isize::from(REPLACES);
-            growth
-        };
-        self.effects.iter().map(add).collect()
-    }
-
     /// Appends the layer with its length.
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
         put_length(out, self.bytes());
         if self.bytes() > 0 {
             self.tuples.encode_into(out);
-            out.extend_from_slice(&self.effects);
             out.extend_from_slice(self.tombstones.encoded());
         }
     }
@@ -206,23 +136,7 @@ impl Layer {
         let mut effects = keep(encoded);
         let Some(tuples) = TupleRun::split_from(&mut effects) else { return Some(Layer::new()) };
         effects.truncate(tuples.len());
-        Some(Layer { tuples, effects, tombstones })
-    }
-}
-
-impl TupleChange {
-    fn bytes(&self) -> usize {
-        TUPLE_OVERHEAD_BYTES + self.name.len() + self.content.as_ref().map_or(0, Bytes::len)
-    }
-}
-
-/// `None` if neither this layer nor those below have the tuple, so that it needs no edit.
-fn effect_of(is_written: bool, is_below: bool) -> Option<u8> {
-    match (is_written, is_below) {
-        (false, false) => None,
-        (false, true) => Some(REMOVES),
-        (true, true) => Some(REPLACES),
-        (true, false) => Some(ADDS),
+        Some(Layer { tuples: SegmentedRun::of(tuples, effects), tombstones })
     }
 }
 

@@ -4,12 +4,12 @@
 //! count 4 | (end of the tuple 4)* | (name length, name, content)*
 //! ```
 //!
-//! Decoding takes constant time, since every replica decodes the edits at every update. Checksums and hashes
+//! Decoding reads no tuple, since every replica decodes the edits at every update. Checksums and hashes
 //! protect the tuples. A malformed one reads as empty.
 
 use crate::encoding::{ByteReader, put_length_prefixed};
 use alloc::vec::Vec;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use core::ops::Range;
 
 /// The least encoded size of a tuple, besides its name and content.
@@ -20,18 +20,20 @@ const END_BYTES: usize = 4;
 pub(super) struct TupleRun {
     ends: Bytes,
     data: Bytes,
+    /// The offset from which `ends` counts. It is 0 unless earlier tuples have been split off.
+    base: u32,
 }
 
 impl TupleRun {
     pub const fn new() -> TupleRun {
-        TupleRun { ends: Bytes::new(), data: Bytes::new() }
+        TupleRun { ends: Bytes::new(), data: Bytes::new(), base: 0 }
     }
 
     /// Reads the run at the start of `bytes`, and leaves the rest.
     pub fn split_from(bytes: &mut Bytes) -> Option<TupleRun> {
         let mut reader = ByteReader::new(bytes);
         let (ends, data) = read_parts(&mut reader)?;
-        let run = TupleRun { ends: bytes.slice_ref(ends), data: bytes.slice_ref(data) };
+        let run = TupleRun { ends: bytes.slice_ref(ends), data: bytes.slice_ref(data), base: 0 };
         *bytes = bytes.slice_ref(reader.rest());
         Some(run)
     }
@@ -41,21 +43,36 @@ impl TupleRun {
         read_parts(reader).map(|(ends, _)| ends.len() / END_BYTES)
     }
 
-    /// Adds tuples that follow all others.
-    pub fn append(&mut self, added: RunWriter) {
-        let mut ends = BytesMut::from(core::mem::take(&mut self.ends));
-        let mut data = BytesMut::from(core::mem::take(&mut self.data));
-        for end in added.ends {
-            ends.extend_from_slice(&u32::from_le_bytes(end).wrapping_add(data.len() as u32).to_le_bytes());
-        }
-        data.extend_from_slice(&added.data);
-        *self = TupleRun { ends: ends.freeze(), data: data.freeze() };
+    /// Removes the first tuples, and returns them. Both runs share their buffers.
+    pub fn split_to(&mut self, count: usize) -> TupleRun {
+        let data_bytes = self.data.len().min(self.start(count) as usize);
+        let ends = self.ends.split_to(count * END_BYTES);
+        let first = TupleRun { ends, data: self.data.split_to(data_bytes), base: self.base };
+        self.base = self.base.wrapping_add(data_bytes as u32);
+        first
     }
 
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&(self.len() as u32).to_le_bytes());
-        out.extend_from_slice(&self.ends);
-        out.extend_from_slice(&self.data);
+        TupleRun::encode_joined([self].into_iter(), out);
+    }
+
+    /// Appends consecutive runs as one.
+    pub fn encode_joined<'a>(runs: impl Iterator<Item = &'a TupleRun> + Clone, out: &mut Vec<u8>) {
+        let count: usize = runs.clone().map(TupleRun::len).sum();
+        out.extend_from_slice(&(count as u32).to_le_bytes());
+        let mut offset = 0_u32;
+        for run in runs.clone() {
+            let start = out.len();
+            out.extend_from_slice(&run.ends);
+            let shift = offset.wrapping_sub(run.base);
+            if shift != 0 {
+                for end in out.split_at_mut(start).1.as_chunks_mut().0 {
+                    *end = u32::from_le_bytes(*end).wrapping_add(shift).to_le_bytes();
+                }
+            }
+            offset = offset.wrapping_add(run.data.len() as u32);
+        }
+        runs.for_each(|run| out.extend_from_slice(&run.data));
     }
 
     pub fn encoded_bytes(&self) -> usize {
@@ -119,7 +136,7 @@ impl TupleRun {
 
     fn start(&self, index: usize) -> u32 {
         let previous = index.checked_sub(1).and_then(|previous| self.ends().get(previous));
-        previous.map_or(0, |end| u32::from_le_bytes(*end))
+        previous.map_or(0, |end| u32::from_le_bytes(*end).wrapping_sub(self.base))
     }
 
     fn ends(&self) -> &[[u8; END_BYTES]] {
@@ -155,13 +172,13 @@ impl RunWriter {
 
     /// Appends consecutive tuples of another run.
     pub fn copy(&mut self, run: &TupleRun, tuples: Range<usize>) {
-        let shift = (self.data.len() as u32).wrapping_sub(run.start(tuples.start));
+        let shift = (self.data.len() as u32).wrapping_sub(run.start(tuples.start)).wrapping_sub(run.base);
         let ends = run.ends().get(tuples.clone()).unwrap_or_default();
         self.ends.extend(ends.iter().map(|end| u32::from_le_bytes(*end).wrapping_add(shift).to_le_bytes()));
         self.data.extend_from_slice(run.encoded(tuples));
     }
 
     pub fn finish(self) -> TupleRun {
-        TupleRun { ends: self.ends.into_flattened().into(), data: self.data.into() }
+        TupleRun { ends: self.ends.into_flattened().into(), data: self.data.into(), base: 0 }
     }
 }

@@ -1,5 +1,6 @@
 //! Tests of paged collections, on one register and a map of pages.
 
+mod busy;
 mod commands;
 mod drafts;
 mod equivalence;

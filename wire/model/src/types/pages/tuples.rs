@@ -14,12 +14,13 @@ use super::loaded::Pages;
 use super::name::PageRef;
 use super::page::{Child, Page};
 use super::run::{TUPLE_OVERHEAD_BYTES, TupleRun};
+use super::segments::SegmentedRun;
 use super::tombstones::RangeTombstone;
 use super::twins::SCORES_START;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use core::cell::{OnceCell, RefCell};
+use core::cell::RefCell;
 use core::ops::Range;
 
 /// Most faults that one pass reports.
@@ -97,7 +98,6 @@ pub(crate) struct VisibleTuples<'a> {
     base: &'a BaseLayers<'a>,
     /// The upper layer first.
     layers: [&'a Layer; 2],
-    growth: OnceCell<[Vec<isize>; 2]>,
 }
 
 /// The part of the tuples that belongs to one page.
@@ -140,7 +140,7 @@ impl Reading {
 
 impl<'a> VisibleTuples<'a> {
     pub fn new(edits: &'a Layer, base: &'a BaseLayers<'a>) -> VisibleTuples<'a> {
-        VisibleTuples { base, layers: [edits, base.frozen], growth: OnceCell::new() }
+        VisibleTuples { base, layers: [edits, base.frozen] }
     }
 
     pub fn base(&self) -> &'a BaseLayers<'a> {
@@ -203,11 +203,9 @@ impl<'a> VisibleTuples<'a> {
         if self.has_hidden_twins() && name < SCORES_START {
             return 0;
         }
-        let growth = self.growth.get_or_init(|| self.layers.map(Layer::running_growth));
-        self.layers.iter().zip(growth).rev().fold(in_tree, |below, (layer, growth)| {
-            let added = layer.tuples.rank(name).checked_sub(1).and_then(|last| growth.get(last));
+        self.layers.iter().rev().fold(in_tree, |below, layer| {
             let hidden = layer.tombstones.count_hidden(0..below) + layer.tombstones.count_twins();
-            below.saturating_sub(hidden).saturating_add_signed(added.copied().unwrap_or(0))
+            below.saturating_sub(hidden).saturating_add_signed(layer.tuples.growth_before(name))
         })
     }
 
@@ -255,8 +253,7 @@ impl<'a> VisibleTuples<'a> {
 
     fn read_leaf(&self, leaf: &TupleRun, span: Span<'_>, reading: &mut Reading) {
         let indices = self.overlap(span, leaf.len(), &reading.wanted);
-        let [edits, frozen] = self.layers;
-        let runs = [&edits.tuples, &frozen.tuples, leaf];
+        let runs = self.runs(leaf);
         // Removed names share the rank of the next tuple, which is therefore the greatest name with its rank.
         let is_reached = |name: &[u8]| {
             let rank = || self.edited_rank(name, span.tuples_before + leaf.rank(name));
@@ -268,17 +265,22 @@ impl<'a> VisibleTuples<'a> {
         let end = reading.tuples.len() + indices.len();
         while reading.tuples.len() < end && reading.bytes_left.is_some() {
             let Some(name) = cursors.iter().filter_map(Cursor::name).min() else { return };
-            if let Some((name, content)) = self.pass(&mut cursors, name) {
+            if let Some((name, content)) = self.pass(&mut cursors, leaf, name) {
                 reading.spend(TUPLE_OVERHEAD_BYTES + name.len() + content.len());
                 reading.tuples.push((name, content));
             }
         }
     }
 
-    /// Advances the cursors of the two layers and of a leaf past a name. Returns its tuple, if it is visible.
-    fn pass(&self, cursors: &mut [Cursor<'_>; 3], name: &[u8]) -> Option<(Bytes, Bytes)> {
+    /// The runs that a read of a leaf merges, from the top.
+    fn runs<'leaf>(&'leaf self, leaf: &'leaf TupleRun) -> [MergedRun<'leaf>; 3] {
         let [edits, frozen] = self.layers;
-        let [_, _, Cursor { run: leaf, .. }] = *cursors;
+        [MergedRun::Edits(&edits.tuples), MergedRun::Edits(&frozen.tuples), MergedRun::Leaf(leaf)]
+    }
+
+    /// Advances the cursors of the two layers and of a leaf past a name. Returns its tuple, if it is visible.
+    fn pass(&self, cursors: &mut [Cursor<'_>; 3], leaf: &TupleRun, name: &[u8]) -> Option<(Bytes, Bytes)> {
+        let [edits, frozen] = self.layers;
         let is_hidden = |layer: &Layer, (_, content): &(Bytes, Bytes)| layer.tombstones.hides(name, content);
         let below = match cursors.each_mut().map(|cursor| cursor.pass(name)) {
             [Some(index), _, _] => return edits.written(index),
@@ -289,9 +291,36 @@ impl<'a> VisibleTuples<'a> {
     }
 }
 
+/// The tuples of one layer in a merge.
+#[derive(Clone, Copy)]
+enum MergedRun<'a> {
+    Edits(&'a SegmentedRun),
+    Leaf(&'a TupleRun),
+}
+
+impl<'a> MergedRun<'a> {
+    fn name(self, index: usize) -> Option<&'a [u8]> {
+        match self {
+            MergedRun::Edits(run) => run.name(index),
+            MergedRun::Leaf(run) => run.name(index),
+        }
+    }
+
+    fn partition_point(self, holds: impl Fn(&[u8]) -> bool) -> usize {
+        match self {
+            MergedRun::Edits(run) => run.partition_point(holds),
+            MergedRun::Leaf(run) => run.partition_point(holds),
+        }
+    }
+
+    fn rank(self, name: &[u8]) -> usize {
+        self.partition_point(|other| other < name)
+    }
+}
+
 /// The next tuple of one layer in a merge.
 struct Cursor<'a> {
-    run: &'a TupleRun,
+    run: MergedRun<'a>,
     index: usize,
 }
 

@@ -6,6 +6,7 @@
 use super::{Cursor, NO_TUPLES, Span, VisibleTuples};
 use crate::types::pages::name::PageRef;
 use crate::types::pages::run::{TUPLE_OVERHEAD_BYTES, TupleRun};
+use crate::types::pages::segments::SegmentedRun;
 use alloc::borrow::ToOwned;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -83,7 +84,7 @@ impl<'a> VisibleTuples<'a> {
 
     /// The greatest name before `name` in any layer, whether or not its tuple is visible.
     pub fn last_stored_before(&self, name: &[u8]) -> Option<Bytes> {
-        let last_edit = |run: &TupleRun| Some(run.shared_tuple(run.rank(name).checked_sub(1)?).0);
+        let last_edit = |run: &SegmentedRun| Some(run.shared_tuple(run.rank(name).checked_sub(1)?).0);
         let in_tree = self.rank_in_tree(name).checked_sub(1).and_then(|rank| self.name_in_tree(rank));
         self.layers.iter().filter_map(|layer| last_edit(&layer.tuples)).chain(in_tree).max()
     }
@@ -124,16 +125,14 @@ impl<'a> VisibleTuples<'a> {
     fn scan_leaf(&self, leaf: &TupleRun, span: Span<'_>, reading: &mut NamedReading<'_>) {
         let first = span.from.max(reading.names.start);
         let end = span.to.map_or(reading.names.end, |to| to.min(reading.names.end));
-        let [edits, frozen] = self.layers;
-        let mut cursors =
-            [&edits.tuples, &frozen.tuples, leaf].map(|run| Cursor { run, index: run.rank(first) });
+        let mut cursors = self.runs(leaf).map(|run| Cursor { run, index: run.rank(first) });
         while let Some(name) = cursors.iter().filter_map(Cursor::name).min()
             && name < end
             && !self.cut_if_full(reading)
         {
             reading.bytes += TUPLE_OVERHEAD_BYTES + name.len();
             name.clone_into(&mut reading.last);
-            if let Some((name, content)) = self.pass(&mut cursors, name) {
+            if let Some((name, content)) = self.pass(&mut cursors, leaf, name) {
                 reading.bytes += content.len();
                 reading.tuples.push((name, content));
             }
