@@ -13,10 +13,13 @@
 
 use anser_model::Key;
 use anser_model::types::operation::{
-    Command, Comparison, Entry, Expiry, KeyCommand, Presence, Reply, SetCommand,
+    Command, Comparison, Entry, Expiry, KeyCommand, ListCommand, Presence, Reply, SetCommand,
 };
 
 pub(crate) const DELETE: Command = Command::Key(KeyCommand::Delete);
+/// The limits of a joined push, which keep it far below those of a command.
+const JOINED_ITEMS_MAX: usize = 4096;
+const JOINED_BYTES_MAX: usize = 1 << 20;
 
 /// The result of an evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +93,31 @@ pub(crate) fn postpone_expiry(writes: &mut Vec<Command>, entry: Option<&Entry>) 
     {
         writes.push(expire(Expiry::AtMs(expires_at_ms)));
     }
+}
+
+/// Joins consecutive pushes to one end of a list into commands of at most `bytes_max`. A request holds few
+/// commands, and each further request replicates the key's whole draft again.
+pub(crate) fn join_pushes(writes: Vec<Command>, bytes_max: usize) -> Vec<Command> {
+    let bytes_max = bytes_max.min(JOINED_BYTES_MAX);
+    let mut joined: Vec<Command> = Vec::new();
+    let mut last_bytes = 0;
+    for mut write in writes {
+        let bytes = write.payload_bytes();
+        // Each write has changed the key, so the condition of a push that needs the key has held.
+        if let Some(Command::List(ListCommand::Push { end, items, .. })) = joined.last_mut()
+            && let Command::List(ListCommand::Push { end: next_end, items: further, .. }) = &mut write
+            && end == next_end
+            && items.len() + further.len() <= JOINED_ITEMS_MAX
+            && last_bytes + bytes <= bytes_max
+        {
+            items.append(further);
+            last_bytes += bytes;
+        } else {
+            joined.push(write);
+            last_bytes = bytes;
+        }
+    }
+    joined
 }
 
 /// The command that gives a key this content.

@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A script continues for this many commands after a fault, to find further missing pages. Not for longer,
-/// since it gets arbitrary replies, and may loop forever on them.
-const CALLS_AFTER_FAULT_MAX: usize = 1024;
+/// After a fault, a script continues to find further missing pages: for this many commands, or for as many as
+/// it has run before, so that a long walk needs few passes. Not for longer, since it gets arbitrary replies,
+/// and may loop forever on them.
+const CALLS_AFTER_FAULT: usize = 1024;
 /// A script continues until it lacks the listings of this many patterns, so that one scan serves them all.
 const UNLISTED_MAX: usize = 256;
 
@@ -28,12 +29,13 @@ pub(crate) struct CallFootprint(Arc<Mutex<CallUsage>>);
 #[derive(Debug, Default)]
 pub(crate) struct CallUsage {
     pub keys: BTreeSet<Key>,
-    /// The keys of its write commands, including those that have changed nothing.
+    /// The keys of its scripts' write commands, including those that have changed nothing.
     targets: BTreeSet<Key>,
     pub faults: PageFaults,
     /// The patterns without a listing, in the order of their first use.
     unlisted: Vec<Pattern>,
     key_bytes: usize,
+    calls_before_fault: usize,
     calls_after_fault: usize,
 }
 
@@ -69,10 +71,12 @@ impl CallFootprint {
     pub(crate) fn count_call(&self) -> Result<(), Halt> {
         let mut usage = self.usage();
         if usage.faults.is_empty() {
+            usage.calls_before_fault += 1;
             return Ok(());
         }
         usage.calls_after_fault += 1;
-        if usage.calls_after_fault > CALLS_AFTER_FAULT_MAX { Err(Halt::Missing) } else { Ok(()) }
+        let calls_max = CALLS_AFTER_FAULT.max(usage.calls_before_fault);
+        if usage.calls_after_fault > calls_max { Err(Halt::Missing) } else { Ok(()) }
     }
 
     pub(crate) fn add_unlisted(&self, pattern: &Pattern) -> Result<(), Halt> {

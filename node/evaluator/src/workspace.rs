@@ -2,7 +2,9 @@
 //!
 //! Invariant: no step sees the rejection of a limit.
 
-use crate::changes::{CommandEffect, DELETE, WorkspaceChanges, overwrite, postpone_expiry, replayable};
+use crate::changes::{
+    CommandEffect, DELETE, WorkspaceChanges, join_pushes, overwrite, postpone_expiry, replayable,
+};
 use crate::footprint::CallFootprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
 use crate::listing::PatternMatches;
@@ -51,6 +53,8 @@ pub struct CommandWork {
     pub keys: usize,
     /// The data in the commands and replies of one workspace or fork.
     pub moved_bytes: usize,
+    /// The writes of that workspace or fork.
+    pub writes: usize,
 }
 
 /// An evaluation in progress. After a [`Halt`] it must be discarded.
@@ -68,6 +72,9 @@ pub struct Workspace {
     reply_bytes: usize,
     written_bytes: usize,
     moved_bytes: usize,
+    write_count: usize,
+    /// Whether a script runs in this workspace. The other steps write only keys that they have declared.
+    is_scripted: bool,
 }
 
 impl Workspace {
@@ -84,6 +91,8 @@ impl Workspace {
             reply_bytes: 0,
             written_bytes: 0,
             moved_bytes: 0,
+            write_count: 0,
+            is_scripted: false,
         }
     }
 
@@ -99,6 +108,7 @@ impl Workspace {
 
     /// Runs a step whose reply may decide the later steps.
     pub fn call(&mut self, step: &KeyStep) -> Result<Frame, Halt> {
+        self.is_scripted = true;
         self.footprint.count_call()?;
         self.run(step)
     }
@@ -142,7 +152,9 @@ impl Workspace {
             self.footprint.add_faults(key, faults);
             reply
         } else {
-            self.footprint.add_target(key);
+            if self.is_scripted {
+                self.footprint.add_target(key);
+            }
             // Only a write needs its own copy of the value.
             let source = self.state.sources.get_mut(key).ok_or(Halt::Missing)?;
             let content = Arc::make_mut(&mut source.copy);
@@ -240,7 +252,11 @@ impl Workspace {
 
     /// The work so far, with which the limits of a script grow.
     pub fn work(&self) -> CommandWork {
-        CommandWork { keys: self.footprint.key_count(), moved_bytes: self.moved_bytes }
+        CommandWork {
+            keys: self.footprint.key_count(),
+            moved_bytes: self.moved_bytes,
+            writes: self.write_count,
+        }
     }
 
     /// A key that the steps of this call have used, and that is not among `known`.
@@ -263,8 +279,8 @@ impl Workspace {
         self.writes.keys()
     }
 
-    /// The keys that this call has tried to write. A write that has changed nothing, such as the delete of an
-    /// absent key, can still be undone by an earlier one that arrives late.
+    /// The keys that this call's scripts have tried to write. A write that has changed nothing, such as the
+    /// delete of an absent key, can still be undone by an earlier one that arrives late.
     pub fn targeted_keys(&self) -> Vec<Key> {
         self.footprint.targets()
     }
@@ -296,6 +312,7 @@ impl Workspace {
             expired: Vec::new(),
             writes: BTreeMap::new(),
             moved_bytes: 0,
+            write_count: 0,
             ..*self
         }
     }
@@ -364,8 +381,10 @@ impl Workspace {
             entry.value.is_too_large_to_copy()
                 && entry.value.payload_bytes() > self.environment.value_bytes_max
         });
-        if fits || is_paged || (is_too_large && self.environment.can_page) {
+        if fits {
             writes
+        } else if is_paged || (is_too_large && self.environment.can_page) {
+            join_pushes(writes, self.environment.value_bytes_max)
         } else {
             vec![overwrite(entry)]
         }
@@ -419,6 +438,7 @@ impl Workspace {
         if self.written_bytes > self.limits.written_bytes_max {
             return Err(Refusal::Writes.into());
         }
+        self.write_count += 1;
         self.writes.entry(key.clone()).or_default().push(write);
         Ok(())
     }

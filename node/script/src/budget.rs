@@ -20,6 +20,8 @@ const ELEMENT_BYTES: usize = 16;
 const KEYS_PER_ALLOWANCE: usize = 8192;
 /// The same for the data that its commands have read and written.
 const MOVED_BYTES_PER_ALLOWANCE: usize = 16 << 20;
+/// The same for its writes. A script that moves a backlog between two collections has few keys.
+const WRITES_PER_ALLOWANCE: usize = 8192;
 /// No run gets more than this multiple of its time and its instructions.
 const ALLOWANCES_MAX: u32 = 5;
 
@@ -32,7 +34,7 @@ pub struct ScriptLimits {
     pub instructions_max: u64,
     /// The memory of the published messages.
     pub published_bytes_max: usize,
-    /// The CPU time. A run that uses many keys or much data gets a small multiple of it.
+    /// The CPU time. A run that has many keys, many writes or much data gets a small multiple of it.
     pub time_max: Duration,
     /// The CPU time after which a run counts as long. Only a few long runs execute at a time.
     pub short_time_max: Duration,
@@ -153,9 +155,11 @@ pub(crate) fn credit(lua: &Lua, work: CommandWork) {
     }
 }
 
-/// Commands earn nothing by their number, so an endless loop of them lasts longer only if it moves much data.
+/// Reads earn nothing by their number, so an endless loop of them lasts longer only if it moves much data.
 fn allowances(work: CommandWork) -> u32 {
-    let earned = work.keys / KEYS_PER_ALLOWANCE + work.moved_bytes / MOVED_BYTES_PER_ALLOWANCE;
+    let earned = work.keys / KEYS_PER_ALLOWANCE
+        + work.writes / WRITES_PER_ALLOWANCE
+        + work.moved_bytes / MOVED_BYTES_PER_ALLOWANCE;
     u32::try_from(1 + earned).unwrap_or(u32::MAX).min(ALLOWANCES_MAX)
 }
 
@@ -219,11 +223,12 @@ mod tests {
     use super::{CommandWork, allowances};
 
     #[test]
-    fn limits_grow_with_keys_and_data_up_to_a_bound() {
+    fn limits_grow_with_keys_data_and_writes_up_to_a_bound() {
         for (keys, moved_mib, expected) in
             [(0, 0, 1), (8191, 15, 1), (8192, 0, 2), (8192, 32, 4), (32_768, 0, 5), (262_144, 1024, 5)]
         {
-            assert_eq!(allowances(CommandWork { keys, moved_bytes: moved_mib << 20 }), expected);
+            assert_eq!(allowances(CommandWork { keys, moved_bytes: moved_mib << 20, writes: 0 }), expected);
         }
+        assert_eq!(allowances(CommandWork { keys: 2, moved_bytes: 0, writes: 20_000 }), 3);
     }
 }
