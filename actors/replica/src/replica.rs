@@ -143,6 +143,11 @@ impl Replica {
             Body::Sync(request) if tombstone_gc::starts_run(&request) && requests.hints.len() > 0 => {
                 shard.refuse(&requester(addressed), Refusal::NotServing, out);
             }
+            Body::Sync(request)
+                if tombstone_gc::starts_run(&request) && now.tick < shard.gc_delayed_until =>
+            {
+                shard.refuse(&requester(addressed), Refusal::NotServing, out);
+            }
             Body::Sync(request) => {
                 gc.on_request(shard, now, requester(addressed), request, out);
                 gc.acknowledge_fence(shard, &requests.hints, out);

@@ -145,6 +145,8 @@ pub(crate) struct Shard {
     /// Whether every member can decode the extensions of paged collections.
     pub may_extend_pages: bool,
     pub tombstones: TombstoneIndex,
+    /// Until then the shard refuses new runs of tombstone GC, on behalf of a large transaction (I-380).
+    pub gc_delayed_until: Tick,
     /// See [`anser_machine::ClockOffsets::confirmed_base_ms`].
     pub confirmed_base_ms: Option<i64>,
     pub waiters: Waiters,
@@ -175,6 +177,7 @@ impl Shard {
             reports_hidden_writes: false,
             may_extend_pages: false,
             tombstones: TombstoneIndex::default(),
+            gc_delayed_until: Tick(0),
             confirmed_base_ms: None,
             waiters: Waiters::default(),
             pins: ShardPins::default(),

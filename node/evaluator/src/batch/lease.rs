@@ -13,7 +13,7 @@ use anser_model::types::operation::{
 use anser_proto::Tick;
 use anser_proto::drivers::transaction::{Part, PartError};
 use futures_util::future::{Either, select};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -24,7 +24,11 @@ const CHECK_PERIOD: Duration = Duration::from_millis(500);
 
 /// The lease of a batch's current run. Concurrent waves share it.
 #[derive(Default)]
-pub(super) struct Lease(RefCell<Option<HeldLease>>);
+pub(super) struct Lease {
+    held: RefCell<Option<HeldLease>>,
+    /// Whether the renewals of this run and of later ones delay tombstone GC.
+    delays_gc: Cell<bool>,
+}
 
 struct HeldLease {
     primary: Key,
@@ -34,25 +38,40 @@ struct HeldLease {
     ends_at: Tick,
     /// Whether a renewal has found the run aborted.
     is_lost: bool,
+    /// Whether its last renewal has delayed tombstone GC.
+    has_delayed_gc: bool,
 }
 
 impl Lease {
     /// Records that a run has just locked its primary.
     pub fn begin(&self, primary: Key, id: TransactionId, length_ms: u64, now: Tick) {
         let ends_at = now.plus_ms(length_ms);
-        self.0.replace(Some(HeldLease { primary, id, length_ms, ends_at, is_lost: false }));
+        self.held.replace(Some(HeldLease {
+            primary,
+            id,
+            length_ms,
+            ends_at,
+            is_lost: false,
+            has_delayed_gc: false,
+        }));
     }
 
     /// Makes the next renewals at least this long.
     pub fn lengthen(&self, length_ms: u64) {
-        if let Some(held) = self.0.borrow_mut().as_mut() {
+        if let Some(held) = self.held.borrow_mut().as_mut() {
             held.length_ms = held.length_ms.max(length_ms);
         }
     }
 
+    /// Makes the renewals delay tombstone GC, from the next wave on. A small run renews nothing, but it can
+    /// lock all its keys.
+    pub fn delay_gc(&self) {
+        self.delays_gc.set(true);
+    }
+
     /// Whether a run holds its primary, with a lease that is long enough to be renewed.
-    pub fn is_renewable(&self) -> bool {
-        self.0.borrow().as_ref().is_some_and(|held| held.length_ms >= RENEWED_LEASE_MS_MIN)
+    fn is_renewable(&self) -> bool {
+        self.held.borrow().as_ref().is_some_and(|held| held.length_ms >= RENEWED_LEASE_MS_MIN)
     }
 
     /// Renews the lease during some work that sends no requests.
@@ -69,7 +88,7 @@ impl Lease {
 
     /// Whether the run is known to be aborted, so that its further locks would only block others.
     pub fn is_lost(&self) -> bool {
-        self.0.borrow().as_ref().is_some_and(|held| held.is_lost)
+        self.held.borrow().as_ref().is_some_and(|held| held.is_lost)
     }
 
     /// Like [`BatchHost::send`], with a renewal if one is due.
@@ -80,28 +99,31 @@ impl Lease {
         timeout: Duration,
     ) -> Vec<Result<Vec<Reply>, PartError<H::Error>>> {
         if parts.first().is_some_and(ends_run) {
-            self.0.take();
+            self.held.take();
         }
         let Some(renewal) = self.take_renewal(host.now()) else { return host.send(parts, timeout).await };
         parts.push(renewal);
         let mut results = host.send(parts, timeout).await;
         // After a renewal that has failed, the next one is still in time.
         let is_aborted = matches!(results.pop(), Some(Ok(replies)) if replies == [Reply::Aborted]);
-        if let Some(held) = self.0.borrow_mut().as_mut() {
+        if let Some(held) = self.held.borrow_mut().as_mut() {
             held.is_lost |= is_aborted;
         }
         results
     }
 
     fn take_renewal(&self, now: Tick) -> Option<Part> {
-        let mut held = self.0.borrow_mut();
+        let mut held = self.held.borrow_mut();
         let held = held.as_mut().filter(|held| held.length_ms >= RENEWED_LEASE_MS_MIN)?;
         let ends_at = now.plus_ms(held.length_ms);
-        if ends_at < held.ends_at.plus_ms(held.length_ms / RENEWALS_PER_LEASE) {
+        let delays_gc = self.delays_gc.get();
+        let is_recent = ends_at < held.ends_at.plus_ms(held.length_ms / RENEWALS_PER_LEASE);
+        if is_recent && held.has_delayed_gc == delays_gc {
             return None;
         }
         held.ends_at = ends_at;
-        let step = TransactionCommand::Renew { id: held.id, lease_ms: held.length_ms };
+        held.has_delayed_gc = delays_gc;
+        let step = TransactionCommand::Renew { id: held.id, lease_ms: held.length_ms, delays_gc };
         Some(Part::of_step(held.primary.clone(), step, []))
     }
 }

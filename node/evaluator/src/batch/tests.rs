@@ -319,24 +319,13 @@ fn large_primary_gets_a_long_lease_after_its_rehearsal_or_its_previous_batch() {
 }
 
 #[test]
-fn batch_that_finds_many_keys_and_cannot_renew_takes_a_longer_lease_first() {
-    let gateway = Gateway::default();
-    gateway.is_upgrading.set(true);
-    let keys = String::from_iter((0..600).map(|number| format!(" job:{number}")));
-    gateway.run_declaring("a", &[&format!("block EXISTS{keys}; INCR a")]);
-    assert_eq!(gateway.requests()[..3], ["lock a", "release a", "lock a"]);
-    assert_eq!(gateway.leases_ms.take()[..2], [250, 4000]);
-    assert_eq!(gateway.replies(), integers([1]));
-}
-
-#[test]
 fn narrow_batch_does_not_inherit_the_lease_of_a_wide_one() {
     let gateway = Gateway::default();
     gateway.is_upgrading.set(true);
     let keys = String::from_iter((0..600).map(|number| format!(" job:{number}")));
     gateway.arrives_during.set(Some(("commit a", "block INCR b; INCR a")));
     gateway.run_declaring("a", &[&format!("block EXISTS{keys}; INCR a")]);
-    assert!(gateway.leases_ms.take().ends_with(&[4000, 250, 250]));
+    assert!(gateway.leases_ms.take().ends_with(&[250, 250]));
     assert_eq!(gateway.replies(), integers([1, 2]));
 }
 

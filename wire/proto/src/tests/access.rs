@@ -327,7 +327,10 @@ fn only_the_local_gateway_may_send_internal_commands() {
     let operator = Sender::Operator("alice");
     let reads = [PieceCommand::Peek, PieceCommand::Load(Vec::new()), PieceCommand::Inspect { waits: false }];
     let id = TransactionId([1; 16]);
-    let steps = [TransactionCommand::Renew { id, lease_ms: 1000 }, TransactionCommand::Expire { id }];
+    let steps = [
+        TransactionCommand::Renew { id, lease_ms: 1000, delays_gc: true },
+        TransactionCommand::Expire { id },
+    ];
     for command in reads.map(Command::Piece).into_iter().chain(steps.map(Command::from)) {
         execute.request.commands = vec![command];
         let envelope =

@@ -11,7 +11,7 @@ use alloc::boxed::Box;
 use anser_machine::{Count, RegisterCount};
 use anser_model::GcGeneration;
 use anser_model::state::register::Register;
-use anser_model::types::operation::{Command, Environment, Reply, Revision, apply_over, run_request};
+use anser_model::types::operation::{Command, Environment, Revision, apply_over, run_request};
 
 #[derive(Debug)]
 pub(super) struct ReadEvaluation {
@@ -49,11 +49,7 @@ impl RegisterCall {
         let base = register.base(&pages);
         let read = |command: &Command| apply_over(command, register.entry(), &base, environment).0;
         let mut replies = run_request(&self.request.commands, read);
-        if self.request.is_inspection()
-            && let Some(reply) = replies.first_mut()
-        {
-            *reply = Reply::Inspected(register.inspect(*gc_generation));
-        }
+        self.request.answer_inspection(register.accepted(), *gc_generation, &mut replies);
         let faults = base.into_faults();
         if faults.is_empty() {
             cx.out.count(Count::Register(RegisterCount::FastRead));

@@ -134,3 +134,18 @@ fn walk_forgets_its_queued_reads_during_a_long_suspension() {
         assert_eq!(bench.walk().len(), reads, "after {suspended_ms} ms");
     }
 }
+
+#[test]
+fn renewal_delays_new_gc_runs_on_request_and_for_a_short_time() {
+    use crate::tests::slow_pages::accepts_fence;
+    let mut bench = empty();
+    for delays_gc in [false, true] {
+        let id = operation::TransactionId([1; 16]);
+        let renewal = operation::TransactionCommand::Renew { id, lease_ms: 1000, delays_gc };
+        bench.call(propose(request(1, renewal.into()), None));
+        assert_eq!(accepts_fence(&mut bench, 0, 1), !delays_gc);
+    }
+    assert!(accepts_fence(&mut bench, 1, 1), "a run that has started continues");
+    bench.now.tick = bench.now.tick.plus_ms(10_000);
+    assert!(accepts_fence(&mut bench, 0, 2));
+}

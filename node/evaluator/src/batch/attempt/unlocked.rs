@@ -1,22 +1,27 @@
 //! Confirms the keys that a batch only reads by [inspections](crate::batch::inspections), and decides which
 //! of them need a lock after all.
 //!
-//! Invariant: a batch makes progress whatever others write. A key that an inspection finds locked or changed
-//! is locked next, and after repeated conflicts all keys are.
+//! A key that an inspection finds locked or changed is locked next, and after repeated conflicts all keys
+//! are, as far as a transaction can lock them. Only keys beyond that limit can keep a batch from committing,
+//! and only while others keep writing them.
+//!
+//! Invariant (I-380): a batch whose passes tombstone GC has separated delays further GC runs, until it ends.
+//! Safety rests on the generations alone. Not a comparison of the GC floor with the time of the first pass,
+//! since a proposer whose clock is set back writes tombstones just above the floor.
 
 use super::{BatchAttempt, CONFIRMATION_TIMEOUT_MIN, Waiting};
 use crate::batch::evaluation::BatchEvaluation;
 use crate::batch::host::{BatchHost, CallFailure};
 use crate::batch::inspections::{DueInspection, InspectedKey, Inspector};
 use crate::batch::interruption::Interruption;
-use anser_model::Key;
 use anser_model::types::operation::Inspection;
+use anser_model::{GcGeneration, Key};
 use anser_proto::Capability;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 /// After this many second passes that have failed, a batch locks the keys that it reads.
-const CONFLICTS_MAX: u32 = 2;
+const FAILED_PASSES_MAX: u32 = 2;
 /// Most first passes of a batch without writes. Each wrong guess may lead its scripts to further keys.
 const FIRST_PASSES_MAX: usize = 8;
 
@@ -45,7 +50,10 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         mut evaluation: BatchEvaluation,
     ) -> Result<ReadEnding, Interruption<H::Error>> {
         for _ in 0..FIRST_PASSES_MAX {
-            if evaluation.has_written || self.conflicts >= CONFLICTS_MAX || self.guesses.has_contested() {
+            if evaluation.has_written
+                || self.failed_passes >= FAILED_PASSES_MAX
+                || self.guesses.has_contested()
+            {
                 break;
             }
             let due = self.first_pass(&evaluation.keys);
@@ -74,7 +82,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     pub(super) fn unlocked_keys(&self, evaluation: &BatchEvaluation) -> BTreeSet<Key> {
         let limits = self.lock_limits();
         let locks_all = !self.protocol.supports(Capability::UnlockedReads)
-            || (self.conflicts >= CONFLICTS_MAX && limits.check_all(&evaluation.keys).is_ok());
+            || (self.failed_passes >= FAILED_PASSES_MAX && limits.check_all(&evaluation.keys).is_ok());
         if locks_all {
             return BTreeSet::new();
         }
@@ -135,6 +143,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         let due = keys.iter().map(|key| DueInspection { key: key.clone(), guess: None }).collect();
         let mut changed = Vec::new();
         let mut is_confirmed = true;
+        let mut raised_generation = None;
         for InspectedKey { key, inspection, .. } in self.inspection(due, waits).await? {
             let first = self.guesses.inspection(&key);
             if first == Some(inspection) {
@@ -144,19 +153,36 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             if first.is_some_and(|first| spans_gc(first, inspection)) {
                 // That concerns all absent keys alike. This pass serves as their first.
                 self.guesses.record_inspection(&key, Some(inspection));
+                raised_generation = raised_generation.max(generation_of(inspection));
             } else {
                 self.guesses.record_inspection(&key, None);
                 changed.push(key);
             }
         }
+        if let Some(raised) = raised_generation {
+            self.guesses.lease.delay_gc();
+            // The keys that this pass has read before the GC run would fail the next one.
+            for key in keys {
+                if self.guesses.inspection(key).and_then(generation_of).is_some_and(|seen| seen < raised) {
+                    self.guesses.record_inspection(key, None);
+                }
+            }
+        }
         self.prolong();
-        self.conflicts += u32::from(!is_confirmed);
+        self.failed_passes += u32::from(!is_confirmed);
         Ok((!is_confirmed).then_some(changed))
     }
 }
 
 /// Whether a key was absent both before and after a run of tombstone GC.
 fn spans_gc(first: Inspection, second: Inspection) -> bool {
-    use Inspection::Absent;
-    matches!((first, second), (Absent { gc_generation: before, .. }, Absent { gc_generation: after, .. }) if before != after)
+    generation_of(first).zip(generation_of(second)).is_some_and(|(before, after)| before != after)
+}
+
+/// The generation of tombstone GC in which a key was absent.
+fn generation_of(inspection: Inspection) -> Option<GcGeneration> {
+    match inspection {
+        Inspection::Absent { gc_generation, .. } => Some(gc_generation),
+        Inspection::Present(_) | Inspection::Locked => None,
+    }
 }

@@ -47,6 +47,9 @@ pub struct Gateway {
     pub interferences: RefCell<Vec<(&'static str, &'static str)>>,
     /// The request before which tombstone GC runs once.
     pub collects_before: Cell<Option<&'static str>>,
+    /// Tombstone GC also runs after every so many waves, unless a renewal has delayed it.
+    pub waves_per_collection: Cell<Option<usize>>,
+    gc_delayed_until: Cell<Tick>,
     gc_generation: Cell<u64>,
     /// Whether some members run the previous release.
     pub is_upgrading: Cell<bool>,
@@ -246,6 +249,15 @@ impl Gateway {
         self.propose(&key(name), vec![PageCommand::Install { flush: frozen.flush, tree }.into()]).unwrap();
     }
 
+    fn collect_if_due(&self, wave: &str) {
+        let is_planned = self.collects_before.get() == Some(wave) && self.collects_before.take().is_some();
+        let waves = self.requests.borrow().len();
+        let is_periodic = self.waves_per_collection.get().is_some_and(|period| waves.is_multiple_of(period));
+        if is_planned || (is_periodic && self.now() >= self.gc_delayed_until.get()) {
+            self.gc_generation.update(|generation| generation + 1);
+        }
+    }
+
     fn advance_wall_clocks(&self, ms: u64) {
         self.clock_ahead_ms.update(|ahead_ms| ahead_ms + ms);
         self.replicas_ahead_ms.update(|ahead_ms| ahead_ms + ms);
@@ -276,6 +288,9 @@ impl Gateway {
         let requests =
             [Request { rid, issued: Hlc(clock.0 + rid.seq), retry: false, commands, extension: None }];
         self.leases_ms.borrow_mut().extend(requests[0].new_claim().map(|claim| claim.lease_ms));
+        if requests[0].delays_gc() {
+            self.gc_delayed_until.set(self.now().plus_ms(10_000));
+        }
         let pages = self.pages.borrow();
         let paging = Paging { sizes: Some(SIZES), pages: &pages };
         let mut registers = self.registers.borrow_mut();
@@ -393,10 +408,7 @@ impl BatchHost for Gateway {
             let (_, line) = self.interferences.borrow_mut().remove(0);
             self.plain(line);
         }
-        if self.collects_before.get() == Some(&names) {
-            self.collects_before.take();
-            self.gc_generation.update(|generation| generation + 1);
-        }
+        self.collect_if_due(&names);
         self.advance_wall_clocks(self.wave_ms.get());
         self.tick.update(|tick| tick.plus_ms(self.wave_ms.get()));
         if let Some((delayed, ms)) = self.delays.get().filter(|(name, _)| *name == names) {

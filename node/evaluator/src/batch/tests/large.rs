@@ -80,3 +80,41 @@ fn large_run_locks_no_further_key_once_its_client_has_left() {
     assert_eq!([gateway.count("replace"), gateway.count("release"), gateway.count("commit")], [256, 257, 0]);
     assert!(matches!(gateway.outcomes()[..], [CallOutcome::Failed(_)]));
 }
+
+#[test]
+fn call_with_too_many_absent_keys_to_lock_delays_tombstone_gc() {
+    for first_step in ["INCR a", "GET a"] {
+        let gateway = Gateway::default();
+        gateway.wave_ms.set(20);
+        gateway.waves_per_collection.set(Some(100));
+        gateway.run_declaring("a", &[&format!("{first_step}; {}", on_keys("EXISTS", 33_000, ""))]);
+        assert_eq!(gateway.replies(), integers([0]), "{first_step}");
+        assert_eq!(gateway.count("replace"), 0);
+        assert!(gateway.count("check") <= 4 * 33_001);
+    }
+}
+
+#[test]
+fn cleanup_continues_after_its_client_has_left() {
+    for (old_keys, is_completed) in [(1100, true), (100, false)] {
+        let gateway = Gateway::default();
+        gateway.plain(&on_keys("MSET", old_keys, " job"));
+        gateway.wave_ms.set(200);
+        gateway.abandoned.set(Some(0));
+        gateway.run_declaring("a", &[&format!("INCR a; {}", on_keys("DEL", 2000, ""))]);
+        assert_eq!(gateway.outcomes() == [CONFIRMED], is_completed);
+        assert_eq!(gateway.plain("EXISTS k0"), Frame::Integer(i64::from(!is_completed)));
+    }
+}
+
+#[test]
+fn many_pushes_to_a_paged_list_share_a_request() {
+    let gateway = Gateway::default();
+    gateway.fill_paged("jobs", 200);
+    let pushes = |command| String::from_iter((0..300).map(|number| format!("{command} jobs {number}; ")));
+    gateway.run_declaring("a", &[&format!("{}{}INCR a", pushes("LPUSH"), pushes("RPUSH"))]);
+    assert_eq!(gateway.requests(), ["lock a", "replace jobs", "commit a"]);
+    let numbers = (0..300).rev().chain(0..200).chain(0..300);
+    let items = numbers.map(|number: u32| Frame::bulk(number.to_string())).collect();
+    assert_eq!(gateway.plain("LRANGE jobs 0 -1"), Frame::Array(items));
+}

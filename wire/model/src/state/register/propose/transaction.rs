@@ -7,6 +7,7 @@
 //! intent nor record can therefore never commit it. Deliberately absent: a record of aborts.
 
 use super::{Batch, Request};
+use crate::id::GcGeneration;
 use crate::key::Key;
 use crate::state::register::{Backing, CommitRecord, Draft, Intent, Pending, Proposal};
 use crate::types::operation::{
@@ -49,10 +50,26 @@ impl Request {
         is_ordinary || self.new_claim().is_some_and(|claim| claim.id != holder)
     }
 
-    /// Whether the request begins with an [inspection](PieceCommand::Inspect).
+    /// Whether the request is a renewal that asks to delay tombstone GC.
     #[inline]
-    pub fn is_inspection(&self) -> bool {
-        matches!(self.commands.first(), Some(Command::Piece(PieceCommand::Inspect { .. })))
+    pub fn delays_gc(&self) -> bool {
+        matches!(self.transaction(), Some(TransactionCommand::Renew { delays_gc: true, .. }))
+    }
+
+    /// Supplies the reply of the request's [inspection](PieceCommand::Inspect), if it begins with one. A
+    /// command sees only the key's value, and so cannot answer it. `state` is `None` for an unknown key.
+    #[inline]
+    pub fn answer_inspection(
+        &self,
+        state: Option<&Proposal>,
+        gc_generation: GcGeneration,
+        replies: &mut [Reply],
+    ) {
+        if let (Some(Command::Piece(PieceCommand::Inspect { .. })), Some(reply)) =
+            (self.commands.first(), replies.first_mut())
+        {
+            *reply = Reply::Inspected(state.unwrap_or(&Proposal::default()).inspect(gc_generation));
+        }
     }
 
     /// Whether the request is a read that reports an intent, instead of waiting for it.
@@ -133,7 +150,7 @@ impl Proposal {
             TransactionCommand::Apply { guess } => self.apply_on_guess(batch, *guess, commands),
             TransactionCommand::Commit { id, secondaries } => self.commit(batch, *id, secondaries, commands),
             TransactionCommand::Release { id, commits } => skipping(self.release(*id, *commits), commands),
-            TransactionCommand::Renew { id, lease_ms } => {
+            TransactionCommand::Renew { id, lease_ms, .. } => {
                 let renewed = self.intent_of(*id).map(|intent| intent.renew(*lease_ms, now_ms));
                 skipping(renewed.map_or(Reply::Aborted, |()| Reply::Done), commands)
             }

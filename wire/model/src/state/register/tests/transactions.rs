@@ -276,7 +276,7 @@ fn inspection_differs_after_every_change_even_if_the_key_is_absent_again() {
     subject.elapsed_ms = 500;
     assert!(!seen.contains(&inspect(&mut subject)), "the value has expired");
     let [before, after] =
-        [1, 2].map(|generation| Register::default().inspect(crate::GcGeneration(generation)));
+        [1, 2].map(|generation| Proposal::default().inspect(crate::GcGeneration(generation)));
     assert_ne!(before, after, "a tombstone may have been collected");
 }
 
@@ -293,7 +293,7 @@ fn inspection_reports_an_intent_or_waits_for_it() {
 #[test]
 fn expiry_aborts_a_transaction_only_after_its_renewed_lease() {
     let mut subject = Subject::default();
-    let renew = [TransactionCommand::Renew { id: id(1), lease_ms: u64::MAX }.into()];
+    let renew = [TransactionCommand::Renew { id: id(1), lease_ms: u64::MAX, delays_gc: false }.into()];
     let expire = [TransactionCommand::Expire { id: id(1) }.into()];
     subject.run(&[lock(1)]);
     for elapsed_ms in [4000, 8000, 12_000] {

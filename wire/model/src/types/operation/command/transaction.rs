@@ -104,6 +104,8 @@ pub enum TransactionCommand {
         id: TransactionId,
         /// The time from now for which the lease lasts, up to [`LEASE_MS_MAX`].
         lease_ms: u64,
+        /// Whether the proposing replica also refuses new runs of tombstone GC for a few seconds.
+        delays_gc: bool,
     },
     /// Like a `Release` that discards the primary's intent, unless its lease still lasts. The reply is then
     /// `Skipped`.

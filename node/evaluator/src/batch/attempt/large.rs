@@ -1,0 +1,72 @@
+//! The time of a large batch, and the calls whose clients have left.
+//!
+//! Invariant (I-381): a clean-up continues without its client. The library's next call would meet the same
+//! backlog and the same timeout, so its queue would stop for good.
+
+use super::{BatchAttempt, Waiting};
+use crate::batch::evaluation::{BatchEvaluation, BatchMember};
+use crate::batch::guesses::LARGE_BYTES;
+use crate::batch::host::{BatchHost, CallFailure, CallOutcome};
+use crate::changes::DELETE;
+
+/// After each step of a large batch, its calls have this much time left. That ends this long after its start.
+const PROLONGATION_MS: u64 = 4000;
+const PROLONGED_MS_MAX: u64 = 120_000;
+/// A clean-up deletes more keys than this. A call that empties a few collections may be the only one to
+/// return their elements.
+const CLEANUP_KEYS: usize = 128;
+
+/// The size of a batch's last evaluation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BatchSize {
+    Small,
+    /// It has many keys or much data.
+    Large,
+    /// It is large, has a single call, and deletes most of the keys that it changes.
+    Cleanup,
+}
+
+impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
+    pub(super) fn size_of(&self, evaluation: &BatchEvaluation) -> BatchSize {
+        if !self.guesses.is_large() && evaluation.written_bytes() <= LARGE_BYTES {
+            return BatchSize::Small;
+        }
+        let calls = self.members.iter().filter(|member| !member.is_postponed).count();
+        let deleted = evaluation.writes.values().filter(|writes| writes.last() == Some(&DELETE)).count();
+        let is_cleanup = calls == 1 && deleted > CLEANUP_KEYS.max(evaluation.writes.len() / 2);
+        if is_cleanup { BatchSize::Cleanup } else { BatchSize::Large }
+    }
+
+    /// Gives the calls of a large batch further time, after one of its steps has succeeded. No fixed deadline
+    /// fits all sizes, and a call that always misses it would stop its application for good.
+    pub(super) fn prolong(&mut self) {
+        if self.size == BatchSize::Small {
+            return;
+        }
+        let until = self.host.now().plus_ms(PROLONGATION_MS).min(self.started.plus_ms(PROLONGED_MS_MAX));
+        for member in self.members.iter_mut().filter(|member| !is_given_up(self.host, self.size, member)) {
+            member.call.deadline = member.call.deadline.max(until);
+        }
+    }
+
+    /// Whether a large batch has lost all its clients. Its remaining locks would only hold up others.
+    pub(super) fn is_in_vain(&self) -> bool {
+        self.size != BatchSize::Small
+            && self.members.iter().all(|member| is_given_up(self.host, self.size, member))
+    }
+
+    /// Fails the calls whose libraries may have sent them again. Returns whether the last evaluation has
+    /// included one of them.
+    pub(super) fn drop_abandoned_calls(&mut self) -> bool {
+        let mut was_included = false;
+        for abandoned in self.members.extract_if(.., |member| is_given_up(self.host, self.size, member)) {
+            was_included |= !abandoned.is_postponed;
+            self.host.finish(abandoned.call.ticket, CallOutcome::Failed(CallFailure::Expired));
+        }
+        was_included
+    }
+}
+
+fn is_given_up<H: BatchHost>(host: &H, size: BatchSize, member: &BatchMember<H::Ticket>) -> bool {
+    (size != BatchSize::Cleanup || member.is_postponed) && host.is_abandoned(&member.call)
+}
