@@ -7,10 +7,13 @@ use anser_proto::Tick;
 const FLUSH_INTERVAL_MS: u64 = 5_000;
 /// While space is low, [`SpaceEffect::GcPrerequisite`] leaves compaction this much: the largest SSTable.
 const COMPACTION_BYTES_MIN: u64 = 64 << 20;
-/// The net growth of registers that a shard accepts once compaction's share is reached. It is the room for
-/// work in flight: proposals that were made before their proposers knew of the shortage, and moves. Refusing
-/// one would also stop the removals from its key, since every later proposal includes it.
-const IN_FLIGHT_BYTES_MAX: u64 = 4 << 20;
+/// The net growth of registers that a shard always accepts once compaction's share is reached. It is the
+/// room for work in flight: proposals that were made before their proposers knew of the shortage, and moves.
+/// Refusing one would also stop the removals from its key, since every later proposal includes it.
+const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
+/// That room grows to the space left to compaction divided by this number, since one proposal can be much
+/// larger. The space is measured again as it shrinks, so all shards together never take all of it.
+const IN_FLIGHT_PARTS: u64 = 2;
 
 /// The effect of a write on disk space, which decides whether it is accepted while space is low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,7 +38,7 @@ pub(crate) struct ShardSpace {
     /// The next early flush. Only deletes are accepted at a low level, and they would take long to fill a
     /// memtable; compaction can reclaim space only once they are in SSTables.
     flush_due_at: Option<Tick>,
-    /// The part of [`IN_FLIGHT_BYTES_MAX`] that is used.
+    /// The part of the room for work in flight that is used.
     in_flight_bytes: u64,
     /// Whether votes report a shortage, and proposers say when they need the reserve.
     pub is_reported: bool,
@@ -86,7 +89,8 @@ impl ShardSpace {
                 SpaceEffect::Removal => true,
                 SpaceEffect::GcPrerequisite => self.free_bytes >= COMPACTION_BYTES_MIN,
                 SpaceEffect::NeededGrowth(bytes) => {
-                    self.spares_compaction(bytes) || self.in_flight_bytes + bytes <= IN_FLIGHT_BYTES_MAX
+                    self.spares_compaction(bytes)
+                        || self.in_flight_bytes + bytes <= self.in_flight_bytes_max()
                 }
                 SpaceEffect::Data => false,
             },
@@ -112,6 +116,10 @@ impl ShardSpace {
     /// Accounts for a register that has shrunk, as the destination of a move does once its job is done.
     pub fn note_shrinkage(&mut self, bytes: u64) {
         self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
+    }
+
+    fn in_flight_bytes_max(&self) -> u64 {
+        IN_FLIGHT_BYTES_MIN.max(self.free_bytes / IN_FLIGHT_PARTS)
     }
 
     fn spares_compaction(&self, bytes: u64) -> bool {

@@ -61,10 +61,11 @@ fn vote_reports_low_space_from_protocol_7() {
 }
 
 #[test]
-fn needed_proposal_grows_from_the_reserve_but_leaves_compaction_its_share() {
+fn large_push_in_flight_is_accepted_if_it_leaves_compaction_half_of_its_space() {
     assert_eq!(low(100 * MIB).space_refusal(accept(&sized(1, 10))), Some(Refusal::DiskFull));
     assert_eq!(low(70 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), None);
-    assert_eq!(low(68 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), Some(Refusal::DiskFull));
+    assert_eq!(low(11 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), None);
+    assert_eq!(low(9 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), Some(Refusal::DiskFull));
 }
 
 #[test]
