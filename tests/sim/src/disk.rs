@@ -36,7 +36,9 @@ use anser_storage::store::{Manifest, Segments, StoreError, Surveys, TableEntry, 
 use anser_storage::volume::VolumeChange;
 use catalogues::{CataloguesImage, SimCatalogues};
 use commit::Batch;
-pub(crate) use damage::{Block, Damage, Found, RotSite, Span, has_key, position_of, span_of, span_of_range};
+pub(crate) use damage::{
+    BadBlocks, Block, Damage, Found, RotSite, Span, has_key, position_of, span_of, span_of_range,
+};
 use log_history::LogHistory;
 pub(crate) use log_loss::{LogLoss, LogLosses};
 use protected_log::SimLog;

@@ -137,6 +137,15 @@ fn heads(written: &WrittenChunks, table: &TableMeta) -> Vec<(Bytes, Head)> {
     entries.filter_map(|(key, entry)| Some((key, Head::decode(&without_lsn(entry))?))).collect()
 }
 
+/// How a lookup treats the known bad blocks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum BadBlocks {
+    /// A block is read after all if no mask has the key, so the oracle still expects any state that it has there.
+    ReadUnlessMasked,
+    /// All are skipped, as in the engine.
+    Skipped,
+}
+
 impl Disk {
     /// Flips a random bit at a site, if the disk has one.
     pub(crate) fn rot(&mut self, site: RotSite, rng: &mut SimRng) -> Option<Rot> {
@@ -269,42 +278,29 @@ impl Disk {
         entries.into_iter().map(|(key, _)| hash_of_key(&key)).collect()
     }
 
-    /// Looks a store key up as a shard with these masks should. A bad block is read after all if no mask has
-    /// the key, so the oracle still expects any state that it has there.
+    /// Looks a store key up as a shard with these masks should.
     pub(crate) fn find_masked(
         &self,
         shard: u32,
         key: &Bytes,
         damaged: &[DamagedTable],
         masks: &[HoleMask],
+        bad_blocks: BadBlocks,
     ) -> Found {
         let masks: Vec<&HoleMask> = masks.iter().filter(|mask| self.is_masked(mask, key)).collect();
+        let skips_all = bad_blocks == BadBlocks::Skipped;
         let mut damaged = damaged.to_vec();
-        damaged.retain(|table| masks.iter().any(|mask| mask.sstable == table.id));
+        damaged.retain(|table| skips_all || masks.iter().any(|mask| mask.sstable == table.id));
         let bad = self.blocks_of(&damaged);
         let age_min = masks.iter().map(|mask| mask.age).max();
-        let search = |entry: &TableEntry| self.find_in(entry, key, &|at| bad.contains(&at));
-        match self.find(shard, key, age_min.unwrap_or(0), &search) {
-            Found::Nothing if age_min.is_some() => Found::Spoiled,
-            found => found,
-        }
-    }
-
-    /// Like [`Disk::find_masked`], but skips every known bad block, as the engine does.
-    pub(crate) fn find_readable(
-        &self,
-        shard: u32,
-        key: &Bytes,
-        damaged: &[DamagedTable],
-        masks: &[HoleMask],
-    ) -> Found {
-        let bad = self.blocks_of(damaged);
-        let age_min = masks.iter().filter(|mask| self.is_masked(mask, key)).map(|mask| mask.age).max();
         let search = |entry: &TableEntry| match self.find_in(entry, key, &|at| bad.contains(&at)) {
-            Found::Spoiled => Found::Nothing,
+            Found::Spoiled if skips_all => Found::Nothing,
             found => found,
         };
-        self.find(shard, key, age_min.unwrap_or(0), &search)
+        match self.find(shard, key, age_min.unwrap_or(0), &search) {
+            Found::Nothing if age_min.is_some() && !skips_all => Found::Spoiled,
+            found => found,
+        }
     }
 
     /// Whether a mask has a key. It ends with its SSTable, even before the shard has heard of that.

@@ -6,7 +6,7 @@
 use super::types::writers;
 use super::{View, merkle};
 use crate::actor::SHARDS;
-use crate::disk::{Disk, FIRST_SHARD, Found, has_key};
+use crate::disk::{BadBlocks, Disk, FIRST_SHARD, Found, has_key};
 use crate::invariants::{
     holes_are_silent, losses_have_a_cause, rebuilds_keep_acked_writes, tables_match_the_log,
 };
@@ -36,7 +36,7 @@ impl Report {
     }
 
     fn find(&self, disk: &Disk, shard: u32, key: &Bytes) -> Found {
-        disk.find_masked(shard, key, &self.damaged, &self.masks)
+        disk.find_masked(shard, key, &self.damaged, &self.masks, BadBlocks::ReadUnlessMasked)
     }
 }
 
@@ -130,7 +130,7 @@ impl Holes {
             let key = &view.oracle.slots[slot].store_key;
             // A state that was given up may remain in another bad block, which no lookup reads.
             let found = if *view.oracle.stores[n].durable(slot) == KeyState::default() {
-                disk.find_readable(shard, key, &report.damaged, &report.masks)
+                disk.find_masked(shard, key, &report.damaged, &report.masks, BadBlocks::Skipped)
             } else {
                 report.find(disk, shard, key)
             };
