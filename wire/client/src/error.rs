@@ -280,6 +280,9 @@ impl PutError {
             }
             Failure::Unavailable { needed, alive } => PutError::Unavailable { needed, alive },
             Failure::NotAllowed => PutError::NotAllowed,
+            Failure::Hidden { acked, needed } => {
+                PutError::Unknown { acked, needed, why: anser_proto::client::HIDDEN_REASON.to_owned() }
+            }
             Failure::Unknown { acked, needed } => PutError::Unknown {
                 acked,
                 needed,
@@ -406,6 +409,7 @@ impl GetError {
             | Failure::SupersedeNeeded
             | Failure::RevisionMismatch(_)
             | Failure::BadClock { .. }
+            | Failure::Hidden { .. }
             | Failure::TooOld => GetError::Nonsense(format!("{failure:?}")),
         }
     }

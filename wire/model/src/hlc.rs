@@ -29,10 +29,13 @@ impl Hlc {
         if self.ms() <= now_ms.saturating_add(AHEAD_MS_MAX) { self.ms() } else { now_ms }
     }
 
-    /// Whether this stored timestamp is over `drift_ms` ahead of both the clock and a write's timestamp. Only
-    /// a wrong clock explains that, so it does not show that its own write was the later one.
+    /// Whether this stored timestamp is over `drift_ms` ahead of the clock. Only a wrong clock explains that,
+    /// so it does not show that its own write was later than the one `issued`.
+    ///
+    /// If that write is far ahead too, it has followed such a timestamp, and is the reference instead.
     pub fn is_far_ahead(self, issued: Hlc, now_ms: u64, drift_ms: u64) -> bool {
-        self.ms() > issued.ms().max(now_ms).saturating_add(drift_ms)
+        let limit_ms = now_ms.saturating_add(drift_ms);
+        self.ms() > limit_ms && (issued.ms() <= limit_ms || self.ms() > issued.ms().saturating_add(drift_ms))
     }
 
     /// The next timestamp of a clock that last issued `self`: after `self`, and not before `now_ms`.

@@ -4,7 +4,7 @@
 mod failure;
 mod reports;
 
-pub use failure::Failure;
+pub use failure::{Failure, HIDDEN_REASON};
 pub use reports::{DifferencesReply, RepairReply, WanLinkReport};
 
 use crate::Version;

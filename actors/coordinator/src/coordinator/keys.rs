@@ -3,6 +3,7 @@
 use super::Coordinator;
 use super::admission::{Admitted, Demand};
 use crate::consensus::request::Validated;
+use crate::quorum::failure::unmeetable;
 use crate::quorum::get::{GetOperation, ReplyForm, Versions};
 use crate::quorum::operation::Cx;
 use crate::quorum::put::minters::PutSender;
@@ -11,6 +12,7 @@ use crate::quorum::put::{PutOperation, ValidatedPut};
 use crate::quorum::read::{QuorumRead, Scope};
 use crate::quorum::requester::Requester;
 use crate::quorum::validate::{expiry, validate_get, validate_put};
+use crate::quorum::write::WriteTarget;
 use crate::types::precedence::Precedence;
 use anser_machine::{Now, Op, Outbox};
 use anser_model::state::VersionBody;
@@ -86,15 +88,19 @@ impl Coordinator {
         let Some(setback) = ClockSetback::of_refusal(&failure, &Cx { view: &mut self.view, now, out }) else {
             return self.answer(requester, Outcome::Failed(failure), now, out);
         };
-        let level = Some(request.level.unwrap_or(admitted.keyspace_info.write));
-        let get = GetRequest { keyspace: request.keyspace, key: request.key, level };
-        let read = match self.route_read(&mut requester, admitted, get, now) {
-            Ok(read) => read,
-            Err(failure) => return self.answer(requester, Outcome::Failed(failure), now, out),
+        let Admitted { answer_by, keyspace_info } = admitted;
+        let level = request.level.unwrap_or(keyspace_info.write);
+        let Some((keyspace_info, plan)) = self.view.route(keyspace_info.id, &request.key, level) else {
+            return self.answer(requester, Outcome::Failed(Failure::UnknownKeyspace), now, out);
         };
-        let op = read.op();
+        if let Err(why) = plan.need {
+            return self.answer(requester, Outcome::Failed(unmeetable(why)), now, out);
+        }
+        requester.keyspace = Some(keyspace_info.id);
+        let op = self.view.next_number();
+        let target = WriteTarget { op, answer_by, keyspace_info, plan, key: request.key };
         let (read, progress) =
-            WrongClockRead::start(read, setback, &mut Cx { view: &mut self.view, now, out });
+            WrongClockRead::start(target, setback, &mut Cx { view: &mut self.view, now, out });
         self.add(op, requester, read, progress, now, out);
     }
 

@@ -57,7 +57,8 @@ pub(crate) fn unexecuted(failure: Failure) -> Failure {
 /// Classifies the failure of a forwarded put.
 pub(crate) fn classify_forward_failure(failure: Failure) -> Setback {
     match failure {
-        Failure::Unknown { .. } => Setback::Open,
+        // The caller must ask no other minter for a hidden write.
+        Failure::Unknown { .. } | Failure::Hidden { .. } => Setback::Open,
         Failure::Overloaded | Failure::DiskFull | Failure::NotReady | Failure::Unavailable { .. } => {
             Setback::Elsewhere(failure)
         }
@@ -98,7 +99,8 @@ pub(crate) fn is_definite_for_retries(failure: &Failure) -> bool {
         | Failure::NotReady
         | Failure::Unavailable { .. }
         | Failure::NotAllowed
-        | Failure::Unknown { .. } => true,
+        | Failure::Unknown { .. }
+        | Failure::Hidden { .. } => true,
     }
 }
 
@@ -172,7 +174,7 @@ pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
             Failure::Overloaded | Failure::DiskFull | Failure::NotReady | Failure::Unavailable { .. } => {
                 OutcomeKind::Refused
             }
-            Failure::Unknown { .. } => OutcomeKind::Unknown,
+            Failure::Unknown { .. } | Failure::Hidden { .. } => OutcomeKind::Unknown,
         },
         _ => OutcomeKind::Ok,
     }

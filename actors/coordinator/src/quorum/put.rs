@@ -36,7 +36,7 @@ use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Refusal, Tick};
 use mint::{MintStep, Minting};
 use minters::{MintOrder, MintRequest, Minters, may_mint};
-use wrong_clock::{ClockSetback, WrongClockRead};
+use wrong_clock::{ClockSetback, WrongClockRead, is_wrong_clock};
 
 /// A put in flight.
 #[derive(Debug)]
@@ -146,7 +146,7 @@ impl<M: Minters> OpMachine for PutOperation<M> {
             Input::Ring => return self.on_ring(cx),
             Input::Answer(..) | Input::Timeout | Input::Deaths | Input::Loss(_) => self.write.on(input, cx),
         };
-        self.after_write(progress, cx.view)
+        self.after_write(progress, cx)
     }
 
     fn write_times(&self) -> Option<WriteTimes> {
@@ -163,6 +163,12 @@ impl<M: Minters> PutOperation<M> {
     /// Whether the put has failed, and only awaits its [last read](wrong_clock).
     pub fn has_failed(&self) -> bool {
         self.last_read.is_some()
+    }
+
+    /// Whether a minter may have been told of an earlier attempt. It then accepts that its write has been
+    /// replaced meanwhile, and only its own clock shows whether that is plausible.
+    fn is_retried(&self) -> bool {
+        self.request.retry || self.minting.has_several_attempts()
     }
 
     /// Records the time of the local replica's first reply of each kind.
@@ -199,7 +205,7 @@ impl<M: Minters> PutOperation<M> {
         }
         if self.write.plan().is_current_replica(&cx.view.config.me) {
             let progress = self.write.resend(cx);
-            return self.after_write(progress, cx.view);
+            return self.after_write(progress, cx);
         }
         // This node is no longer a replica. A replica mints the write again; the request ID joins both dots
         // into one version.
@@ -221,11 +227,18 @@ impl<M: Minters> PutOperation<M> {
         }
         let Outcome::Failed(failure) = reply.outcome else {
             let is_put = matches!(reply.outcome, Outcome::Put(_));
+            if is_put && self.is_retried() && is_wrong_clock(reply.clock, cx) {
+                return Progress::Failed(self.write.hidden(cx.view));
+            }
             return if is_put { Progress::Done(reply.outcome) } else { Progress::Wait };
         };
         if self.seen == Supersedes::Ordered {
             // The next attempt must follow the command that has overtaken this one.
             cx.view.learn_stamp(reply.clock);
+        }
+        // Another minter could get the write acknowledged, although it stays hidden (I-367).
+        if let Failure::Hidden { .. } = failure {
+            return Progress::Failed(failure);
         }
         if let Failure::Unknown { acked, .. } = failure {
             self.remote_acks = self.remote_acks.max(acked);
@@ -253,7 +266,7 @@ impl<M: Minters> PutOperation<M> {
     }
 
     fn fail_after_read(&mut self, setback: ClockSetback, cx: &mut Cx<'_>) -> Progress {
-        let (read, progress) = WrongClockRead::start(self.write.read_of_key(cx.now.tick), setback, cx);
+        let (read, progress) = WrongClockRead::start(self.write.target(), setback, cx);
         self.last_read = Some(read);
         progress
     }

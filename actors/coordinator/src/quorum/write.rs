@@ -21,7 +21,6 @@ mod relays;
 use crate::quorum::failure::unmeetable;
 use crate::quorum::fallbacks::FallbackNodes;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
-use crate::quorum::read::{QuorumRead, Scope};
 use crate::quorum::replication::{Acks, Replication};
 use crate::quorum::route::{KeyspaceInfo, Plan, RoutedReplica};
 use crate::quorum::timers::{OpNumber, earlier, take_due};
@@ -48,6 +47,15 @@ pub(crate) enum WriteOrigin {
         read: Level,
         allows_fallbacks: bool,
     },
+}
+
+/// A key with its replicas at a write's level, and the operation that writes it.
+pub(crate) struct WriteTarget {
+    pub op: OpNumber,
+    pub answer_by: Tick,
+    pub keyspace_info: KeyspaceInfo,
+    pub plan: Plan,
+    pub key: Key,
 }
 
 /// A quorum write. Until it [begins](QuorumWrite::begin), it only follows the key's route.
@@ -135,18 +143,15 @@ impl QuorumWrite {
         view.place(self.keyspace_info.id, &self.plan)
     }
 
-    /// A read of the key's state at the write's level, under the same operation number.
-    pub fn read_of_key(&self, now: Tick) -> QuorumRead {
-        let plan = self.plan.clone();
-        QuorumRead::new(
-            self.op,
-            self.answer_by,
-            self.keyspace_info,
-            plan,
-            self.key.clone(),
-            Scope::State,
-            now,
-        )
+    /// The key of the write, with its route and its operation.
+    pub fn target(&self) -> WriteTarget {
+        WriteTarget {
+            op: self.op,
+            answer_by: self.answer_by,
+            keyspace_info: self.keyspace_info,
+            plan: self.plan.clone(),
+            key: self.key.clone(),
+        }
     }
 
     /// The header of a request whose replies must be distinguished from all earlier ones.
@@ -290,7 +295,7 @@ impl QuorumWrite {
         }
         // No other replica and no fallback node can make up for this one, since its timestamp will spread.
         if matches!(reply, ReplicaReply::Hidden) {
-            return Progress::Failed(self.unknown());
+            return Progress::Failed(self.hidden(cx.view));
         }
         let is_durable = matches!(reply, ReplicaReply::Durable);
         let is_held =
@@ -364,9 +369,15 @@ impl QuorumWrite {
             return Progress::Wait;
         };
         cx.view.learn_gc_generation(gc_generation);
+        let decoded = [&state, replication.state()].map(|bytes| KeyState::decode_without_values(bytes));
+        let [Ok(reloaded), Ok(sent)] = decoded else { return Progress::Failed(self.unknown()) };
+        // The other replicas could no longer tell that the write is hidden (I-337).
+        if reloaded.newest().is_far_ahead(sent.newest(), cx.now.wall_ms, cx.view.config.max_drift_ms) {
+            return Progress::Failed(self.hidden(cx.view));
+        }
         // If the replica was rebuilt meanwhile, its state may lack this write, and must not be acknowledged
         // for it.
-        if !self.source.is_in(&state, replication.state(), cx) {
+        if !self.source.is_in(reloaded, &sent) {
             return Progress::Failed(self.unknown());
         }
         replication.reloaded(state, gc_generation);
@@ -443,16 +454,10 @@ impl QuorumWrite {
 
 impl WriteOrigin {
     /// Whether a reloaded state still contains the effect of the request, which produced the `sent` state.
-    fn is_in(self, reloaded: &Bytes, sent: &Bytes, cx: &Cx<'_>) -> bool {
-        let Ok(mut reloaded) = KeyState::decode_without_values(reloaded) else { return false };
-        let Ok(sent) = KeyState::decode_without_values(sent) else { return false };
-        // The other replicas could no longer tell that the write is hidden (I-337).
-        if reloaded.newest().is_far_ahead(sent.newest(), cx.now.wall_ms, cx.view.config.max_drift_ms) {
-            return false;
-        }
+    fn is_in(self, mut reloaded: KeyState, sent: &KeyState) -> bool {
         match self {
             WriteOrigin::Put { rid, issued, .. } => reloaded.has_seen(&rid, issued),
-            WriteOrigin::Update { .. } => !reloaded.merge(&sent).changed,
+            WriteOrigin::Update { .. } => !reloaded.merge(sent).changed,
         }
     }
 }

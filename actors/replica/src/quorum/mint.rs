@@ -65,8 +65,11 @@ fn add_version(
     // A blind write would leave cells and siblings with such a timestamp, although it must replace them. Any
     // write would leave a state in which the other replicas cannot tell that they hide it. Both also hold for
     // a retry that a repair has brought here.
-    if state.newest().is_far_ahead(write.issued, now.wall_ms, max_drift_ms) {
-        return Err(Refusal::ClockBehind(state.newest()).into());
+    let newest = state.newest();
+    if newest.is_far_ahead(Hlc::default(), now.wall_ms, max_drift_ms)
+        && newest.is_far_ahead(effective_timestamp(state, write), now.wall_ms, max_drift_ms)
+    {
+        return Err(Refusal::ClockBehind(newest).into());
     }
     // A known retry succeeds at any age, since nothing is minted for it.
     if state.has_seen(&write.rid, write.issued) {
@@ -99,6 +102,13 @@ fn add_version(
     }
     let minted = state.mint(author, counter.saturating_add(1), write);
     minted.map_err(|MintError::TooManySiblings| Refusal::TooManySiblings.into())
+}
+
+/// The timestamp that a write has in the state. A repeat under an idempotency key has a later one than the
+/// stored version of its request ID, but is not minted again.
+fn effective_timestamp(state: &KeyState, write: &Write) -> Hlc {
+    let stored = state.live().iter().find(|(rid, _)| *rid == write.rid);
+    stored.map_or(write.issued, |(_, version)| version.issued)
 }
 
 /// Refuses the first attempt of a `Set` that a command has overtaken, so that it gets a later timestamp

@@ -46,6 +46,7 @@ fn write_is_hidden_only_by_a_timestamp_far_ahead_of_it_and_the_clock() {
         (HOUR_MS, HOUR_MS - 1_000, ReplicaReply::Durable),
         (HOUR_MS, HOUR_MS + 1, ReplicaReply::Durable),
         (1_001, 0, ReplicaReply::Hidden),
+        (1_001, 900, ReplicaReply::Hidden),
         (1_000, 0, ReplicaReply::Durable),
     ];
     for (stored_ms, sent_ms, expected) in table {
@@ -83,9 +84,10 @@ fn every_write_below_a_future_sibling_is_refused_even_if_a_repair_has_brought_it
         let mut bench = storing(&minted_by(2, &sibling), Version::SEVEN);
         bench.store("k", &minted_by(3, &behind));
         bench.sync();
-        assert_refused(
-            bench.mint("k", Write { retry: true, ..behind }),
-            Refusal::ClockBehind(sibling.issued),
-        );
+        // A repeat under an idempotency key keeps its request ID when it gets a later timestamp.
+        let repeat = issued_ahead(HOUR_MS + 1, behind.clone());
+        for write in [Write { retry: true, ..behind }, repeat] {
+            assert_refused(bench.mint("k", write), Refusal::ClockBehind(sibling.issued));
+        }
     }
 }

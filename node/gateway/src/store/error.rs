@@ -7,7 +7,7 @@ use crate::cause::Cause;
 use anser_model::KeyspaceName;
 use anser_model::ring::Permission;
 use anser_model::types::operation::Rejection;
-use anser_proto::client::Failure;
+use anser_proto::client::{Failure, HIDDEN_REASON};
 use anser_proto::drivers::retry::{self, OpError};
 use anser_proto::objection::Objection;
 use anser_resp::{ErrorClass, Frame};
@@ -177,6 +177,7 @@ impl StoreError {
             Failure::DiskFull => return StoreError::DiskFull,
             Failure::Unavailable { needed, alive } => return StoreError::Unavailable { needed, alive },
             Failure::Unknown { .. } => return StoreError::Unknown("too few replicas confirmed it".into()),
+            Failure::Hidden { .. } => return StoreError::Unknown(HIDDEN_REASON.into()),
             Failure::ValueTooLarge { limit } => StoreError::too_large(limit).to_string(),
             Failure::UnknownKeyspace => format!("keyspace {keyspace} was dropped"),
             Failure::UnmeetableLevel { asked, there } => format!(
@@ -221,7 +222,7 @@ fn cause_of_failure(failure: &Failure) -> Cause {
         Failure::NotReady => Cause::NotServing,
         Failure::Unavailable { .. } => Cause::TooFewReplicas,
         Failure::NotAllowed => Cause::NotAllowed,
-        Failure::Unknown { .. } => Cause::UnknownOutcome,
+        Failure::Unknown { .. } | Failure::Hidden { .. } => Cause::UnknownOutcome,
         Failure::DiskFull => Cause::DiskFull,
         Failure::NotLinearizable => Cause::NotLinearizable,
         Failure::RevisionMismatch(_) => Cause::ConditionFailed,

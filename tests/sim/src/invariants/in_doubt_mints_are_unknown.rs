@@ -3,12 +3,12 @@
 
 use super::short_id;
 use anser_model::RequestId;
-use anser_proto::client::{Failure, Outcome};
+use anser_proto::client::Outcome;
 
 /// Checks the reply to a write whose mint is in doubt.
 pub(crate) fn check(rid: &RequestId, outcome: &Outcome) -> Result<(), String> {
     match outcome {
-        Outcome::Failed(Failure::Unknown { .. }) => Ok(()),
+        Outcome::Failed(failure) if failure.is_unknown() => Ok(()),
         Outcome::Failed(failure) => {
             Err(format!("write {} may have been minted, but was reported as {failure:?}", short_id(rid)))
         }

@@ -314,6 +314,9 @@ const WRONG_CLOCK_MS_MIN: u64 = 1_200_000;
 fn format_failure(failure: &Failure) -> String {
     match failure {
         Failure::Unknown { acked, needed } => format!("unknown: {acked} of {needed} acknowledged"),
+        Failure::Hidden { acked, needed } => {
+            format!("unknown and final: hidden, {acked} of {needed} acknowledged")
+        }
         Failure::Unavailable { needed, alive } => {
             format!("failed: unavailable, {alive} alive of {needed} needed")
         }

@@ -41,6 +41,8 @@ pub(super) struct NodeAttempt<'a> {
     /// Whether an earlier attempt had an unknown outcome.
     pub retry: bool,
     pub issued: Timestamp,
+    /// When the request began.
+    pub first_started: Instant,
     pub started: Instant,
     /// The attempt's timeout, unless a large request or reply makes progress.
     pub slice: Duration,
@@ -91,7 +93,14 @@ impl<'a> NodeAttempt<'a> {
         let result =
             peer.call_while_progressing(&shared.endpoint, to, Body::Client(request()), timeout, left).await;
         std::mem::forget(pending);
-        let answer = self.receive(result, admission);
+        let node_clock = match &result {
+            Ok(Body::ClientReply(reply)) if self.retry => Some(reply.clock),
+            _ => None,
+        };
+        let mut answer = self.receive(result, admission);
+        if let Some(clock) = node_clock {
+            answer = answer.of_retried_put(self.issued.hlc, self.first_started.elapsed(), clock);
+        }
         let is_sample = match answer {
             Attempt::Done(_) => true,
             // A second timeout suggests a slow cluster, whose latency no success might ever reveal.

@@ -269,6 +269,7 @@ impl<'a> Sending<'a> {
             is_first_candidate: candidate == 0,
             retry,
             issued: self.issued,
+            first_started: self.started,
             started: self.started + self.elapsed,
             slice,
             limit: self.driver.left(self.elapsed),

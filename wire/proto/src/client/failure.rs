@@ -73,7 +73,20 @@ pub enum Failure {
     NotGrouped,
     /// The request cannot be served. No effect. Needs [`crate::Capability::Objections`].
     Declined(Objection),
+    /// The write was stored, but a timestamp from a wrong clock may hide it. Its outcome is unknown, and it
+    /// must not be retried: once the clocks near that timestamp, no replica can tell that it is hidden. Needs
+    /// [`crate::Capability::HiddenWrites`].
+    Hidden {
+        /// The number of acknowledgements received.
+        acked: u32,
+        /// The number of acknowledgements that the level requires.
+        needed: u32,
+    },
 }
+
+/// The reason for [`Failure::Hidden`], as text for people.
+pub const HIDDEN_REASON: &str =
+    "the key has a timestamp from a wrong clock, which may hide the write; read the key, and write it again";
 
 impl From<Objection> for Failure {
     fn from(objection: Objection) -> Failure {
@@ -82,6 +95,11 @@ impl From<Objection> for Failure {
 }
 
 impl Failure {
+    /// Whether a write may have been applied.
+    pub fn is_unknown(&self) -> bool {
+        matches!(self, Failure::Unknown { .. } | Failure::Hidden { .. })
+    }
+
     /// Whether the request failed because data was lost, also if the [objection](crate::objection) is text.
     pub fn is_data_loss(&self) -> bool {
         match self {

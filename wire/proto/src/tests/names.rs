@@ -344,6 +344,7 @@ fn failure_name(failure: &Failure) -> &'static str {
         Failure::Unavailable { .. } => "unavailable",
         Failure::NotAllowed => "not allowed",
         Failure::Unknown { .. } => "unknown",
+        Failure::Hidden { .. } => "hidden",
         Failure::NotLinearizable => "not linearizable",
         Failure::NotGrouped => "not grouped",
         Failure::SupersedeNeeded => "supersede needed",

@@ -7,7 +7,7 @@ mod streams;
 
 use crate::rejection::Rejection;
 use anser_model::types::operation::{self, Reply};
-use anser_proto::client::{ClientReply, Failure, Outcome};
+use anser_proto::client::{ClientReply, Failure, HIDDEN_REASON, Outcome, RingReply};
 use anser_proto::frame::{FRAME_BYTES_MAX, MERGED_FRAME_BYTES_MAX};
 use anser_proto::queries::scan::KeyContent;
 use anser_proto::{Body, Capability, Refusal, Version};
@@ -36,6 +36,11 @@ pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
     {
         *outcome = Outcome::Failed(Failure::BadContext(mismatch.to_string()));
     }
+    if matches!(outcome, Outcome::Failed(Failure::Hidden { .. }))
+        && !client.supports(Capability::HiddenWrites)
+    {
+        *outcome = final_unknown();
+    }
     if let Outcome::Failed(failure) = outcome
         && !client.supports(Capability::Objections)
     {
@@ -47,6 +52,13 @@ pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
     if !client.supports(Capability::Pages) {
         translate_paged(outcome);
     }
+}
+
+/// The reply to a hidden write. An old client would retry [`Failure::Unknown`], and would take any other
+/// failure for proof that nothing changed. The reply to another request ends its write as unknown, with an
+/// error that quotes the reply.
+fn final_unknown() -> Outcome {
+    Outcome::Ring(RingReply { record: HIDDEN_REASON.into(), addresses: Vec::new() })
 }
 
 fn translate_paged(outcome: &mut Outcome) {
@@ -102,6 +114,15 @@ mod tests {
             translate_reply(client, &mut reply);
             assert_eq!(reply, Body::Refused(expected));
         }
+    }
+
+    #[test]
+    fn old_clients_get_no_failure_that_they_would_retry_for_a_hidden_write() {
+        let hidden = Outcome::Failed(Failure::Hidden { acked: 1, needed: 2 });
+        assert_eq!(translated(Version::SEVEN, hidden.clone()), hidden);
+        assert!(
+            matches!(translated(Version::SIX, hidden), Outcome::Ring(ring) if ring.record == HIDDEN_REASON)
+        );
     }
 
     #[test]

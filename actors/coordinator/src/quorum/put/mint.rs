@@ -197,6 +197,10 @@ impl Minting {
         self.attempts.iter().any(|attempt| attempt.status != MintStatus::Nothing)
     }
 
+    pub fn has_several_attempts(&self) -> bool {
+        self.attempts.len() > 1
+    }
+
     /// Whether the latest attempt is pending at a dead node.
     pub fn waits_for(&self, is_dead: impl Fn(&NodeId) -> bool) -> bool {
         self.attempts.last().is_some_and(|last| last.status == MintStatus::Waiting && is_dead(&last.node))

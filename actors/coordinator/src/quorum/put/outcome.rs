@@ -5,7 +5,7 @@
 use super::PutOperation;
 use super::minters::{Minters, PutSender};
 use crate::quorum::failure::is_definite_for_retries;
-use crate::quorum::operation::Progress;
+use crate::quorum::operation::{Cx, Progress};
 use crate::quorum::view::View;
 use alloc::string::String;
 use anser_model::state::Supersedes;
@@ -14,13 +14,24 @@ use anser_proto::client::{Failure, Outcome, PutReply};
 
 impl<M: Minters> PutOperation<M> {
     /// Ends the put if its quorum write has ended.
-    pub fn after_write(&self, progress: Progress<()>, view: &mut View) -> Progress {
-        progress.and_then(|()| match self.context(view) {
+    pub fn after_write(&self, progress: Progress<()>, cx: &mut Cx<'_>) -> Progress {
+        progress.and_then(|()| match self.context(cx.view) {
+            Some(_) if self.is_retried() && self.is_hidden(cx) => {
+                Progress::Failed(self.write.hidden(cx.view))
+            }
             Some(context) => {
                 Progress::Done(Outcome::Put(PutReply { context, receipt: self.write.receipt() }))
             }
-            None => Progress::Failed(self.failure(view)),
+            None => Progress::Failed(self.failure(cx.view)),
         })
+    }
+
+    /// Whether the state has a timestamp that hides the write, and that a minter with a wrong clock has passed.
+    #[cold]
+    fn is_hidden(&self, cx: &Cx<'_>) -> bool {
+        let state = self.write.state().and_then(|state| KeyState::decode_without_values(state).ok());
+        let drift_ms = cx.view.config.max_drift_ms;
+        state.is_some_and(|state| state.newest().is_far_ahead(self.request.issued, cx.now.wall_ms, drift_ms))
     }
 
     /// The token with which the client's next write supersedes this one.

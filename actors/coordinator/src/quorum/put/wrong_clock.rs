@@ -9,7 +9,8 @@
 
 use crate::quorum::failure::unexecuted;
 use crate::quorum::operation::{Cx, Input, OpMachine, Progress};
-use crate::quorum::read::{QuorumRead, ReadResult};
+use crate::quorum::read::{QuorumRead, ReadResult, Scope};
+use crate::quorum::write::WriteTarget;
 use alloc::boxed::Box;
 use anser_model::{Hlc, NodeId};
 use anser_proto::Tick;
@@ -34,6 +35,12 @@ impl ClockSetback {
     }
 }
 
+/// Whether another node's hybrid clock contradicts this node's time. It may be ahead of its own wall clock by
+/// the tolerated drift, and that wall clock may be ahead of this one by as much.
+pub(super) fn is_wrong_clock(clock: Hlc, cx: &Cx<'_>) -> bool {
+    clock.is_far_ahead(Hlc::default(), cx.now.wall_ms, 2 * cx.view.config.max_drift_ms)
+}
+
 /// The last step of such a put.
 #[derive(Debug)]
 pub(crate) struct WrongClockRead {
@@ -42,8 +49,10 @@ pub(crate) struct WrongClockRead {
 }
 
 impl WrongClockRead {
-    /// Begins `read`, which must return the key's state at the put's level.
-    pub fn start(read: QuorumRead, setback: ClockSetback, cx: &mut Cx<'_>) -> (Box<Self>, Progress) {
+    /// Begins to read the key's state at the put's level.
+    pub fn start(target: WriteTarget, setback: ClockSetback, cx: &mut Cx<'_>) -> (Box<Self>, Progress) {
+        let WriteTarget { op, answer_by, keyspace_info, plan, key } = target;
+        let read = QuorumRead::new(op, answer_by, keyspace_info, plan, key, Scope::State, cx.now.tick);
         // The local replica is the nearest, so a read of two or more replicas includes it in both cases.
         let first = match setback {
             ClockSetback::Refused { .. } => cx.view.config.me,

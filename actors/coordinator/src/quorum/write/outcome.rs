@@ -11,6 +11,7 @@ use crate::quorum::replication::Replication;
 use crate::quorum::view::View;
 use alloc::vec::Vec;
 use anser_model::{NodeId, Requirement};
+use anser_proto::Capability;
 use anser_proto::Tick;
 use anser_proto::client::{Failure, PutReceipt};
 
@@ -87,10 +88,20 @@ impl QuorumWrite {
 
     /// The same, given the number of acknowledgements that another coordinator has reported.
     pub fn unknown_with(&self, reported: u32) -> Failure {
-        let needed = self.plan.needed();
+        Failure::Unknown { acked: self.acked(reported), needed: self.plan.needed() }
+    }
+
+    /// The failure of a write that a timestamp from a wrong clock may hide.
+    pub fn hidden(&self, view: &View) -> Failure {
+        if !view.protocol.supports(Capability::HiddenWrites) {
+            return self.unknown();
+        }
+        Failure::Hidden { acked: self.acked(0), needed: self.plan.needed() }
+    }
+
+    fn acked(&self, reported: u32) -> u32 {
         // During a move, all acknowledgements may come from one of the two replica sets.
-        let acked = count_u32(self.acks.count()).max(reported).min(needed.saturating_sub(1));
-        Failure::Unknown { acked, needed }
+        count_u32(self.acks.count()).max(reported).min(self.plan.needed().saturating_sub(1))
     }
 
     pub(super) fn fallback_time(&self, now: Tick) -> Tick {

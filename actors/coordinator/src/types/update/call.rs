@@ -426,7 +426,6 @@ impl UpdateCall {
         }
         let Outcome::Failed(failure) = outcome else { return Err(Setback::Open) };
         // The executor's own report of an unknown outcome is passed on, with its count of acknowledgements.
-        let is_unknown = matches!(failure, Failure::Unknown { .. });
-        Err(if is_unknown { Setback::Final(failure) } else { classify_forward_failure(failure) })
+        Err(if failure.is_unknown() { Setback::Final(failure) } else { classify_forward_failure(failure) })
     }
 }

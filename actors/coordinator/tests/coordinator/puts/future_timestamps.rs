@@ -1,17 +1,21 @@
 //! Single-step tests of puts whose minter has missed a timestamp from a wrong clock (I-337, I-338).
 
-use super::{UNKNOWN, minted_put};
+use super::minted_put;
 use crate::rig::*;
 use anser_model::state::{Supersedes, Write};
 use anser_model::{
-    DotAuthor, GcGeneration, Hlc, InstanceId, KeyState, KeyspaceId, Level, RequestId, Token, VersionBody,
+    DotAuthor, GcGeneration, Hlc, InstanceId, KeyState, KeyspaceId, Level, RequestId, RingVersion, Token,
+    VersionBody,
 };
-use anser_proto::client::{ContextArg, Failure, GetRequest, Outcome, PutRequest};
+use anser_proto::client::{
+    ClientReply, ContextArg, Failure, GetRequest, Outcome, PutReceipt, PutReply, PutRequest,
+};
 use anser_proto::replicate::ReplicaReply;
 use anser_proto::{Body, Envelope, Refusal};
 
 const HOUR_AHEAD_MS: u64 = WALL_MS + 3_600_000;
 const HIDDEN: Body = Body::Replicated(ReplicaReply::Hidden);
+const HIDDEN_OUTCOME: Outcome = Outcome::Failed(Failure::Hidden { acked: 1, needed: 2 });
 
 /// The state after a blind write of node 2. A later write has a higher dot.
 fn written_at(ms: u64) -> KeyState {
@@ -54,7 +58,45 @@ fn hidden_put_repairs_its_minter_and_is_unknown_whoever_else_acknowledges() {
     let read = rig.answer(&stores[0], HIDDEN);
     assert!(rig.durable(&stores[1]).is_empty());
     let sent = answer_read(&mut rig, read, &KeyState::default(), &written_at(HOUR_AHEAD_MS));
-    assert_eq!(outcome_after_repair(&sent), UNKNOWN(1));
+    assert_eq!(outcome_after_repair(&sent), HIDDEN_OUTCOME);
+}
+
+#[test]
+fn forwarded_put_that_is_hidden_goes_to_no_other_minter() {
+    let mut rig = Rig::new();
+    let forward = rig.put(put_minted_by(false)).remove(0);
+    let reply = ClientReply { clock: Hlc::default(), outcome: HIDDEN_OUTCOME };
+    assert_eq!(outcome(&rig.answer(&forward, Body::ForwardPutReply(reply))), HIDDEN_OUTCOME);
+}
+
+#[test]
+fn retry_is_not_acknowledged_by_a_minter_whose_clock_is_ahead() {
+    for (retry, clock_ms, is_hidden) in
+        [(true, HOUR_AHEAD_MS, true), (true, WALL_MS, false), (false, HOUR_AHEAD_MS, false)]
+    {
+        let mut rig = Rig::new();
+        let forward = rig.put(PutRequest { retry, ..put_minted_by(false) }).remove(0);
+        let receipt =
+            PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
+        let done = Outcome::Put(PutReply { context: String::new(), receipt });
+        let reply = ClientReply { clock: Hlc::from_ms(clock_ms), outcome: done.clone() };
+        let expected =
+            if is_hidden { Outcome::Failed(Failure::Hidden { acked: 0, needed: 2 }) } else { done };
+        assert_eq!(outcome(&rig.answer(&forward, Body::ForwardPutReply(reply))), expected);
+    }
+}
+
+#[test]
+fn retry_is_hidden_if_its_minted_state_has_a_future_timestamp() {
+    let mut rig = Rig::new();
+    let mint = rig.put(PutRequest { retry: true, ..put_minted_by(true) }).remove(0);
+    let minted = ReplicaReply::Minted {
+        state: written_at(HOUR_AHEAD_MS).encode(),
+        gc_generation: GcGeneration::default(),
+    };
+    let stores = rig.answer(&mint, Body::Replicated(minted));
+    assert!(rig.durable(&mint).is_empty());
+    assert_eq!(outcome(&rig.durable(&stores[0])), HIDDEN_OUTCOME);
 }
 
 #[test]
@@ -107,7 +149,10 @@ fn put_is_unknown_if_its_reloaded_state_has_a_future_timestamp() {
     let reload = rig.refuse(&stores[0], Refusal::StaleGcGeneration(GcGeneration(3))).remove(0);
     let mut reloaded = minted(&put_minted_by(true));
     reloaded.merge(&written_at(HOUR_AHEAD_MS));
-    assert_eq!(outcome(&rig.full(&reload, &reloaded)), UNKNOWN(0));
+    assert_eq!(
+        outcome(&rig.full(&reload, &reloaded)),
+        Outcome::Failed(Failure::Hidden { acked: 0, needed: 2 })
+    );
 }
 
 #[test]

@@ -2,10 +2,12 @@
 //!
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
-use crate::client::{ClientReply, Failure, Outcome};
+use crate::client::{ClientReply, Failure, HIDDEN_REASON, Outcome};
+use crate::drivers::client_clock::NODE_DRIFT_MS;
 use crate::objection::Objection;
 use crate::{Body, Refusal};
 use anser_model::Hlc;
+use core::time::Duration;
 
 /// The result of one attempt.
 #[derive(Clone, Debug, PartialEq)]
@@ -51,6 +53,22 @@ impl Attempt {
             || matches!(self, Attempt::Denied(failure) if failure.mismatch().is_some())
     }
 
+    /// The result of a retry that a node with the hybrid clock `node_clock` has answered, `age` after the
+    /// write was `issued`.
+    ///
+    /// A node acknowledges a put that a later one has replaced since its first attempt. If its clock is wrong,
+    /// that later timestamp may be older than the put (I-368).
+    pub fn of_retried_put(self, issued: Hlc, age: Duration, node_clock: Hlc) -> Attempt {
+        let now_ms = issued.ms().saturating_add(age.as_millis() as u64);
+        let is_wrong = node_clock.is_far_ahead(Hlc::default(), now_ms, 2 * NODE_DRIFT_MS);
+        if is_wrong && matches!(self, Attempt::Done(Outcome::Put(_))) { unknown(HIDDEN_REASON) } else { self }
+    }
+
+    /// Whether the outcome is unknown because the write may be [hidden](Failure::Hidden).
+    pub fn is_hidden(&self) -> bool {
+        matches!(self, Attempt::Unknown { why, .. } if *why == HIDDEN_REASON)
+    }
+
     /// Returns the attempt's result, and the node's clock if the reply carries it.
     pub fn of_reply(reply: Body) -> (Attempt, Option<Hlc>) {
         match reply {
@@ -70,6 +88,7 @@ fn of_outcome(outcome: Outcome) -> Attempt {
             Failure::Unknown { acked, needed } => {
                 Attempt::Unknown { acked, needed, why: "the consistency level was not met in time" }
             }
+            Failure::Hidden { acked, needed } => Attempt::Unknown { acked, needed, why: HIDDEN_REASON },
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }
             | Failure::BadContext(_)

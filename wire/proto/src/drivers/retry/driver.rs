@@ -326,6 +326,8 @@ impl RetryDriver {
             Attempt::Overloaded | Attempt::NotReady => self.refused = self.refused.saturating_add(1),
             // An update is not idempotent: a second attempt could apply an increment twice.
             Attempt::Unknown { .. } if self.kind == RetryKind::Update => self.pass.policy.stop(),
+            // A retry could be acknowledged, although the write stays hidden (I-367).
+            Attempt::Unknown { .. } if attempt.is_hidden() => self.pass.policy.stop(),
             // A register gives all attempts of a request the same result. A failed condition therefore proves
             // that the unconfirmed attempts have no effect either.
             _ if self.kind == RetryKind::Linearizable && attempt.is_decided() => {

@@ -240,6 +240,6 @@ impl SetPut {
 
     fn pass_to_write(&mut self, answer: Input<'_>, cx: &mut Cx<'_>) -> Progress {
         let progress = self.put.write.on(answer, cx);
-        self.put.after_write(progress, cx.view)
+        self.put.after_write(progress, cx)
     }
 }

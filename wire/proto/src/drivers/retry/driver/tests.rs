@@ -56,6 +56,32 @@ fn steps_of(driver: &mut RetryDriver, answers: Vec<Attempt>) -> String {
 }
 
 #[test]
+fn hidden_put_is_not_retried() {
+    let answer = |failure| {
+        let reply =
+            crate::client::ClientReply { clock: Default::default(), outcome: Outcome::Failed(failure) };
+        Attempt::of_reply(crate::Body::ClientReply(reply)).0
+    };
+    let hidden = answer(Failure::Hidden { acked: 1, needed: 2 });
+    assert_eq!(steps(Put, alloc::vec![hidden, DONE]), "try 0, unknown");
+    let late = answer(Failure::Unknown { acked: 1, needed: 2 });
+    assert_eq!(steps(Put, alloc::vec![late, DONE]), "try 0, retry 1, done");
+}
+
+#[test]
+fn retried_put_is_not_acknowledged_by_a_node_whose_clock_is_ahead() {
+    use crate::client::{PutReceipt, PutReply};
+    use anser_model::{Hlc, Level, RingVersion};
+    let receipt =
+        PutReceipt { replicas: 3, durable: 2, fallbacks: 0, step: RingVersion(1), level: Level::Quorum };
+    let done = Attempt::Done(Outcome::Put(PutReply { context: String::new(), receipt }));
+    for (node_ms, expected) in [(15_000, "try 0, retry 1, done"), (15_001, "try 0, retry 1, unknown")] {
+        let answer = done.clone().of_retried_put(Hlc::from_ms(10_000), ms(3_000), Hlc::from_ms(node_ms));
+        assert_eq!(steps(Put, alloc::vec![LOST, answer]), expected);
+    }
+}
+
+#[test]
 fn steps_follow_from_the_kind_and_the_replies() {
     let mismatch = || Attempt::Denied(Failure::RevisionMismatch(Mismatch(None)));
     let malformed = Attempt::Denied(Failure::BadContext("the context is malformed".into()));
