@@ -45,12 +45,17 @@ use pages::upkeep::Upkeep;
 use proposer::Proposer;
 use request::Validated;
 use transactions::cleanup::Cleanups;
+use transactions::deferral::DeferralPredictor;
+
+/// No call is deferred once the requests in flight have reached their limit divided by this number.
+const DEFERRAL_INFLIGHT_PARTS: usize = 8;
 
 /// The requests in flight in linearizable keyspaces.
 #[derive(Debug, Default)]
 pub(crate) struct Registers {
     dispatcher: CallDispatcher<RegisterCall, Proposer>,
     cleanups: Cleanups,
+    deferrals: DeferralPredictor,
     upkeep: Upkeep,
     damage: DamageChecks,
 }
@@ -78,6 +83,12 @@ impl Registers {
             true => call.read(&self.dispatcher.router, cx),
             false => call.route(&self.dispatcher.router, cx),
         };
+        if matches!(next, CallStep::Enqueue)
+            && let Some(until) = self.deferrals.on_request(&call.target, &call.request, cx.now.tick)
+            && self.inflight() < cx.view.config.inflight_max / DEFERRAL_INFLIGHT_PARTS
+        {
+            call.defer(until, cx.now.tick);
+        }
         self.dispatcher.start(call, next, cx);
     }
 

@@ -31,6 +31,9 @@ use anser_storage::StoreKey;
 use bytes::Bytes;
 use core::cmp::Ordering;
 
+/// The time for which a renewal delays tombstone GC. It covers several renewals, in case one is late.
+const GC_DELAY_MS: u64 = 10_000;
+
 /// Tells a coordinator whether the replica has lost nothing since it reported `owner`. Needs no key lookup.
 pub(super) fn confirm(
     shard: &Shard,
@@ -46,6 +49,22 @@ pub(super) fn confirm(
         Ok(()) => RegisterReply::OwnerChanged,
     };
     requester.reply(ReplicaReply::Register(reply), out);
+}
+
+/// Tells the local proposer whether a watch awaits a change of a key. Needs no key lookup.
+pub(super) fn find_waiters(
+    shard: &Shard,
+    requester: &Requester,
+    request: &RegisterRequest,
+    out: &mut Outbox,
+) {
+    let ring = match admit_confirm(shard, requester, request).and_then(|()| shard.serving()) {
+        Ok(ring) => ring,
+        Err(refusal) => return shard.refuse(requester, refusal, out),
+    };
+    let stored = || ring.store_key(request.place.partition, request.place.keyspace, &request.key);
+    let exist = shard.waiters.len() > 0 && shard.waiters.is_watched(&stored());
+    requester.reply(ReplicaReply::Register(RegisterReply::Waiters { exist }), out);
 }
 
 /// An admitted operation on a register whose stored state has been looked up.
@@ -94,6 +113,9 @@ impl RegisterStep<'_> {
             RegisterAction::Confirm { owner } => {
                 confirm(self.shard, &self.operation.requester, request, *owner, self.out);
             }
+            RegisterAction::FindWaiters => {
+                find_waiters(self.shard, &self.operation.requester, request, self.out);
+            }
             RegisterAction::Prepare { ballot, known } => self.prepare(*ballot, *known)?,
             RegisterAction::Accept { state } => self.accept(state, Need::Dispensable)?,
             RegisterAction::AcceptFromReserve { state } => self.accept(state, Need::Needed)?,
@@ -115,6 +137,9 @@ impl RegisterStep<'_> {
             let learned = decode_sent(encoded)?;
             self.check_room(&register, &learned, encoded, Need::Needed)?;
             register.merge(&learned);
+        }
+        if requests.iter().any(Request::delays_gc) {
+            self.shard.gc_delayed_until = now.tick.plus_ms(GC_DELAY_MS);
         }
         let paging = Paging { sizes: Some(self.page_sizes()), pages };
         let proposer = self.proposer(now, &register, lacks_room);

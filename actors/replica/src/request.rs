@@ -84,6 +84,9 @@ impl ShardRequests {
                 RegisterAction::Confirm { owner } => {
                     return consensus::confirm(shard, &requester, &request, owner, out);
                 }
+                RegisterAction::FindWaiters => {
+                    return consensus::find_waiters(shard, &requester, &request, out);
+                }
                 RegisterAction::Propose { .. }
                 | RegisterAction::Read
                 | RegisterAction::Prepare { .. }

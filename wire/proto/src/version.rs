@@ -84,6 +84,8 @@ pub enum Capability {
     LargeTransactions,
     /// The [extensions](anser_model::types::pages::PageExtensions) of paged collections.
     PageExtensions,
+    /// [Deferrable](anser_model::state::register::RequestExtension::is_deferrable) requests.
+    DeferredCleanups,
 }
 
 impl Capability {
@@ -105,6 +107,7 @@ impl Capability {
             | Capability::HiddenWrites
             | Capability::UnlockedReads
             | Capability::LargeTransactions
+            | Capability::DeferredCleanups
             | Capability::PageExtensions => Version::SEVEN,
         }
     }

@@ -56,6 +56,8 @@ pub(super) struct RegisterCall {
     is_proposed: bool,
     /// Whether its last proposal has withheld it, until replies are confirmed.
     pub is_withheld: bool,
+    /// Until when it may wait for another call to share its round.
+    pub deferred_until: Option<Tick>,
     /// When the requester last learned that the call is blocked, or else when the call arrived.
     reported_at: Tick,
     /// The reason for which the last attempt failed.
@@ -136,6 +138,7 @@ impl RegisterCall {
             patience: None,
             is_proposed: false,
             is_withheld: false,
+            deferred_until: None,
             reported_at: requester.since,
             failure: None,
         }
@@ -154,6 +157,13 @@ impl RegisterCall {
     /// Records that the local proposer may have applied the request.
     pub fn mark_proposed(&mut self) {
         self.is_proposed = true;
+        self.deferred_until = None;
+    }
+
+    /// Lets the call wait for another, if most of its time would still remain.
+    pub fn defer(&mut self, until: Tick, now: Tick) {
+        let has_time = until.since_us(now) < self.answer_by.since_us(until);
+        self.deferred_until = has_time.then_some(until);
     }
 
     /// Starts a fast read, or looks for a proposer if this node cannot make one.

@@ -12,6 +12,7 @@
 //! generation discards it. Results leave only after `Confirm`: a replica that lost its proposal may have been
 //! rebuilt from a peer just before that peer voted.
 
+mod deferring;
 mod faults;
 mod large_proposals;
 mod setbacks;
@@ -60,6 +61,8 @@ enum Stage {
     Idle,
     /// All calls wait for the transaction that holds the key, for a flush, or for confirmations.
     Parked,
+    /// The calls that are not parked wait until this time for another to share their round.
+    Deferring(Tick),
     /// `Propose` is unanswered, so the batch may have been applied.
     Proposing(Basis),
     /// `Propose` lacks pages of a large collection, and has applied nothing.
@@ -155,6 +158,7 @@ impl Worker<RegisterCall> for Proposer {
             // A round follows. A spurious wake-up is cheaper than moving the timer then.
             Stage::Proposing(_) => now.plus_us(RESEND_US_MIN),
             Stage::Parked => self.parking.retry_at(now),
+            Stage::Deferring(until) => *until,
             Stage::Idle | Stage::Loading(_) | Stage::Confirming(_) | Stage::BackingOff => NEVER,
         };
         stage
@@ -172,7 +176,7 @@ impl Worker<RegisterCall> for Proposer {
     fn resume(&mut self, cx: &mut Cx<'_>) {
         self.parking.on_arrival(cx.now.tick);
         // In any other stage, the call joins the batch at the next `Propose`.
-        if matches!(self.stage, Stage::Idle | Stage::Parked) {
+        if matches!(self.stage, Stage::Idle | Stage::Parked | Stage::Deferring(_)) {
             self.propose(None, false, cx);
         }
     }
@@ -193,7 +197,13 @@ impl Worker<RegisterCall> for Proposer {
 impl Proposer {
     /// Whether the key is about to change.
     pub fn has_writes(&self) -> bool {
-        self.queue.has_writes()
+        match self.stage {
+            // A commit record does not hinder a fast read.
+            Stage::Deferring(_) => {
+                self.queue.waiting().any(|call| call.deferred_until.is_none() || call.request.is_release())
+            }
+            _ => self.queue.has_writes(),
+        }
     }
 
     /// Finishes the key's committed transactions, and resolves its intent if a call may no longer wait.
@@ -318,6 +328,10 @@ impl Proposer {
         }
         self.header.epoch = self.target.epoch;
         self.header.deadline = deadline;
+        // A quorum's promise is used at once, before a rival voids it.
+        if basis.prepared.is_none() && self.defer(cx) {
+            return;
+        }
         let pages = self.faults.working_set.pages(&self.target, cx.view);
         self.has_lacked_room = self.target.lacks_room(cx.view);
         let action = RegisterAction::Propose {
@@ -385,6 +399,7 @@ impl Proposer {
             // The replica may have lost its vote. If the proposal has survived, the repeated batch finds the
             // results of its writes in the register.
             (RegisterReply::OwnerChanged, Stage::Confirming(_)) => self.back_off(cx),
+            (RegisterReply::Waiters { exist: true }, Stage::Deferring(_)) => self.end_deferral(cx),
             _ => {}
         }
     }

@@ -117,6 +117,11 @@ impl<T: Task> Runner<T> {
         self.table.get(op).is_some()
     }
 
+    /// The number of tasks.
+    pub fn running(&self) -> usize {
+        self.running.len()
+    }
+
     pub fn is_running(&self, id: &T::Id) -> bool {
         self.running.contains(id)
     }

@@ -1,7 +1,9 @@
 //! The proposer's side of transactions.
 //!
 //! While a transaction holds a key, the key's calls are [parked](parking). [`cleanup`] ends what transactions
-//! leave behind. Invariants I-61 and I-62. Deliberately absent: the driver, which runs in the client.
+//! leave behind, and [`deferral`] lets its requests share rounds. Invariants I-61 and I-62. Deliberately
+//! absent: the driver, which runs in the client.
 
 pub(super) mod cleanup;
+pub(super) mod deferral;
 pub(super) mod parking;

@@ -1,6 +1,7 @@
 //! Tests of linearizable keyspaces: node 1's coordinator, with replicas that hold real registers in memory.
 
 mod damage;
+mod deferral;
 mod detours;
 mod forwarding;
 mod kept;
@@ -44,6 +45,8 @@ struct Bank {
     floor: Hlc,
     /// The replicas whose disk space is low.
     low: Vec<u8>,
+    /// Whether the replicas have a waiter for the key.
+    is_watched: bool,
     /// Every message that [`Bank::run`] has delivered.
     log: Vec<(u8, &'static str)>,
     requests: u64,
@@ -86,6 +89,7 @@ impl Bank {
             gc_generation: GcGeneration(0),
             floor: Hlc::default(),
             low: Vec::new(),
+            is_watched: false,
             log: Vec::new(),
             requests: 0,
         }
@@ -188,6 +192,7 @@ impl Bank {
     fn serve(&mut self, message: &Envelope) -> Vec<Body> {
         let owner = self.owner;
         let gc_generation = self.gc_generation;
+        let is_watched = self.is_watched;
         let proposer = self.proposer(self.owner);
         let is_low = self.low.contains(&message.to.node.0[0]);
         let register = self.registers.entry(message.to.node.0[0]).or_default();
@@ -222,6 +227,7 @@ impl Bank {
             RegisterAction::Read => RegisterReply::State { state: encode(register), owner, gc_generation },
             RegisterAction::Confirm { owner: sent } if *sent == owner => RegisterReply::Confirmed,
             RegisterAction::Confirm { .. } => RegisterReply::OwnerChanged,
+            RegisterAction::FindWaiters => RegisterReply::Waiters { exist: is_watched },
             RegisterAction::Propose { requests, learned, prepared, lacks_room, .. } => {
                 let proposer = ProposingReplica { room: Room::of(*lacks_room, is_low), ..proposer };
                 register.merge(&learned.as_ref().map(decode).unwrap_or_default());
@@ -353,6 +359,7 @@ fn label(message: &Envelope) -> (u8, &'static str) {
         RegisterAction::Prepare { .. } => "prepare",
         RegisterAction::Accept { .. } => "accept",
         RegisterAction::AcceptFromReserve { .. } => "accept from reserve",
+        RegisterAction::FindWaiters => "find waiters",
     };
     (message.to.node.0[0], kind)
 }

@@ -149,13 +149,16 @@ fn takes_part(
         RegisterAction::Prepare { .. }
         | RegisterAction::Accept { .. }
         | RegisterAction::AcceptFromReserve { .. } => Ok(ring.accepts_writes(keyspace, partition)),
-        RegisterAction::Propose { .. } | RegisterAction::Read if requester.from.node != shard.node() => {
+        RegisterAction::Propose { .. } | RegisterAction::Read | RegisterAction::FindWaiters
+            if requester.from.node != shard.node() =>
+        {
             Err(Refusal::NotAllowed)
         }
         // Rebuilds read only current replicas, so no other may hold a proposal alone.
-        RegisterAction::Propose { .. } | RegisterAction::Read | RegisterAction::Confirm { .. } => {
-            Ok(ring.is_current_replica(keyspace, partition))
-        }
+        RegisterAction::Propose { .. }
+        | RegisterAction::Read
+        | RegisterAction::Confirm { .. }
+        | RegisterAction::FindWaiters => Ok(ring.is_current_replica(keyspace, partition)),
     }
 }
 

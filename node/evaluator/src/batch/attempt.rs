@@ -10,11 +10,12 @@
 //! Invariant (I-316): a request that a wait has left little time does not blame the replicas for its timeout,
 //! unless a request has also failed the previous batch of its queue.
 
+mod large;
 mod transaction;
 mod unlocked;
 
 use super::evaluation::{BatchEvaluation, BatchMember, Evaluator};
-use super::guesses::{Guesses, LARGE_BYTES, LoadError, part};
+use super::guesses::{Guesses, LoadError, part};
 use super::host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope};
 use super::interruption::Interruption;
 use anser_model::Key;
@@ -22,6 +23,7 @@ use anser_model::types::operation::{Environment, Image, PieceCommand, Reply, Tra
 use anser_proto::consensus::limits::KeyLimits;
 use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
 use anser_proto::{Capability, Tick, Version};
+use large::BatchSize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use unlocked::ReadEnding;
@@ -41,9 +43,6 @@ const CONFIRMATION_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const CONCLUSIVE_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// A batch that has lacked memory waits for this multiple of its copies, since it may have further keys.
 const RESERVATION_GROWTH: usize = 2;
-/// After each step of a large batch, its calls have this much time left. That ends this long after its start.
-const PROLONGATION_MS: u64 = 4000;
-const PROLONGED_MS_MAX: u64 = 120_000;
 
 /// The last evaluation in a queue, which predicts the next one.
 #[derive(Default)]
@@ -86,12 +85,11 @@ pub(super) struct BatchAttempt<'a, H: BatchHost, W> {
     driver: TransactionDriver<H::Error>,
     /// The primary after a restart; `None` before the first run, and after a wait for memory.
     next_primary: Option<Key>,
-    /// Whether a run has lost a key to another transaction.
-    has_conflict: bool,
+    /// Whether a run or an `Apply` has lost a key to another writer. A timeout is then blamed on locks.
+    has_lost_key: bool,
     /// The number of second passes that have failed.
-    conflicts: u32,
-    /// Whether the last evaluation had many keys or much data.
-    is_large: bool,
+    failed_passes: u32,
+    size: BatchSize,
     started: Tick,
     protocol: Version,
     /// The longest timeout with which a request of a run has failed.
@@ -115,9 +113,9 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             guesses: Guesses::new(),
             environment: host.environment(),
             next_primary: None,
-            has_conflict: false,
-            conflicts: 0,
-            is_large: false,
+            has_lost_key: false,
+            failed_passes: 0,
+            size: BatchSize::Small,
             started: host.now(),
             protocol: host.protocol(),
             failed_timeout_max: None,
@@ -174,7 +172,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
                 Err(Interruption::Ended(outcome)) => break outcome,
                 Err(Interruption::Restart(failure)) => failure,
             };
-            self.has_conflict |= matches!(failure, CallFailure::Locked);
+            self.has_lost_key |= matches!(failure, CallFailure::Locked);
             if self.host.now() >= self.deadline() || self.is_in_vain() {
                 break CallOutcome::Failed(failure);
             }
@@ -283,7 +281,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
 
     /// Tries to write the only key without a lock. Returns false if that has had no effect.
     async fn apply(&mut self, evaluation: &BatchEvaluation) -> Result<bool, Interruption<H::Error>> {
-        // On a locked key, the write would wait for the holder, and probably find another value afterwards.
+        // On a busy key, the write would wait for the holder, and probably find another value afterwards.
         let Some(key) = evaluation.only_key().filter(|key| !self.guesses.is_busy(key)) else {
             return Ok(false);
         };
@@ -298,7 +296,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             Ok([Reply::Rejected(why), ..]) => Err(CallFailure::Rejected(*why).into()),
             Ok(_) => {
                 // The guess was wrong. Guessing again could lose to other writers forever, unlike a lock.
-                self.has_conflict = true;
+                self.has_lost_key = true;
                 Ok(false)
             }
             // A transaction after this write could apply every call twice.
@@ -309,21 +307,12 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         }
     }
 
-    /// Fails the calls whose libraries may have sent them again. Returns whether there were any.
-    fn drop_abandoned_calls(&mut self) -> bool {
-        let count = self.members.len();
-        for abandoned in self.members.extract_if(.., |member| self.host.is_abandoned(&member.call)) {
-            self.host.finish(abandoned.call.ticket, CallOutcome::Failed(CallFailure::Expired));
-        }
-        self.members.len() < count
-    }
-
     /// The key of the queue, if the rehearsal has written it. Under contention even an unused one, so that
     /// all gateways wait for the same key instead of wounding each other. For the same reason a declared key
     /// comes next, since the undeclared ones, such as that of a new job, differ between equal calls.
     fn primary<'key>(&'key self, rehearsal: &'key BatchEvaluation) -> Option<&'key Key> {
         let is_written = |key: &&Key| rehearsal.writes.contains_key(*key);
-        let is_contended = self.members.len() > 1 || self.has_conflict || self.conflicts > 0;
+        let is_contended = self.members.len() > 1 || self.has_lost_key || self.failed_passes > 0;
         let queued =
             self.waiting.key().filter(|key| is_contended || is_written(key) || self.guesses.is_busy(key));
         let declared = || self.members.iter().flat_map(|member| &member.call.keys).filter(is_written).min();
@@ -338,24 +327,6 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         } else {
             KeyLimits::PLAIN
         }
-    }
-
-    /// Gives the calls of a large batch further time, after one of its steps has succeeded. No fixed deadline
-    /// fits all sizes, and a call that always misses it would stop its application for good.
-    fn prolong(&mut self) {
-        if !self.is_large {
-            return;
-        }
-        let until = self.host.now().plus_ms(PROLONGATION_MS).min(self.started.plus_ms(PROLONGED_MS_MAX));
-        for BatchMember { call, .. } in self.members.iter_mut().filter(|it| !self.host.is_abandoned(&it.call))
-        {
-            call.deadline = call.deadline.max(until);
-        }
-    }
-
-    /// Whether a large batch has lost all its clients. Its remaining locks would only hold up others.
-    fn is_in_vain(&self) -> bool {
-        self.is_large && self.members.iter().all(|member| self.host.is_abandoned(&member.call))
     }
 
     /// Adds waiting calls, and fails those whose time has ended. Returns whether the calls have changed.
@@ -406,7 +377,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             image_bytes: self.guesses.image_bytes(),
             has_failed: self.precedent.has_failed,
         };
-        self.is_large = self.guesses.is_large() || evaluation.written_bytes() > LARGE_BYTES;
+        self.size = self.size_of(&evaluation);
         self.prolong();
         Ok(evaluation)
     }
@@ -467,6 +438,6 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     }
 
     fn has_met_lock(&self) -> bool {
-        self.has_conflict || self.guesses.has_met_lock()
+        self.has_lost_key || self.guesses.has_met_lock()
     }
 }

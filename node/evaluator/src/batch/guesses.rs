@@ -58,8 +58,11 @@ pub(super) struct Guesses {
     contested: BTreeSet<Key>,
     /// The keys whose copies were read under the locks of the current run.
     held: BTreeSet<Key>,
-    /// The keys that were seen with an intent.
+    /// The keys that were seen with the intent of a primary, whose transaction is undecided.
     busy: BTreeSet<Key>,
+    /// The keys that were seen with the intent of a secondary. Its transaction has usually committed, and its
+    /// release waits for the key's next request.
+    unreleased: BTreeSet<Key>,
     /// The locked contents that have lacked a page.
     incomplete: Vec<ImageDigest>,
     image_bytes: usize,
@@ -77,6 +80,7 @@ impl Guesses {
             contested: BTreeSet::new(),
             held: BTreeSet::new(),
             busy: BTreeSet::new(),
+            unreleased: BTreeSet::new(),
             incomplete: Vec::new(),
             image_bytes: 0,
             overhead_bytes: 0,
@@ -111,7 +115,7 @@ impl Guesses {
         self.contested.insert(key);
     }
 
-    /// Contests the keys on which a peek has found an intent.
+    /// Contests the [busy](Guesses::is_busy) keys.
     pub fn contest_busy_keys(&mut self) {
         self.contested.extend(self.busy.iter().cloned());
     }
@@ -128,14 +132,19 @@ impl Guesses {
         self.guesses.len() > LARGE_KEYS || self.bytes() > LARGE_BYTES
     }
 
-    /// Whether a peek has found an intent on this key.
+    /// Whether a peek has found the intent of a primary on this key.
     pub fn is_busy(&self, key: &Key) -> bool {
         self.busy.contains(key)
     }
 
+    /// Whether a peek has found the intent of a secondary on this key.
+    pub fn is_unreleased(&self, key: &Key) -> bool {
+        self.unreleased.contains(key)
+    }
+
     /// Whether a peek has found any intent.
     pub fn has_met_lock(&self) -> bool {
-        !self.busy.is_empty()
+        !self.busy.is_empty() || !self.unreleased.is_empty()
     }
 
     /// The memory of the copies and their pages.
@@ -180,7 +189,9 @@ impl Guesses {
             Some(replaced) => self.image_bytes -= replaced.image_bytes,
             None => self.overhead_bytes += COPY_OVERHEAD_BYTES + key.as_bytes().len(),
         }
-        if image.is_locked {
+        if image.is_secondary {
+            self.unreleased.insert(key.clone());
+        } else if image.is_locked {
             self.busy.insert(key.clone());
         }
         true

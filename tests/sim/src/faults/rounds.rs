@@ -47,7 +47,10 @@ impl RoundFault {
         let is_prepare = match request.action {
             RegisterAction::Prepare { .. } => true,
             RegisterAction::Accept { .. } | RegisterAction::AcceptFromReserve { .. } => false,
-            RegisterAction::Propose { .. } | RegisterAction::Read | RegisterAction::Confirm { .. } => {
+            RegisterAction::Propose { .. }
+            | RegisterAction::Read
+            | RegisterAction::Confirm { .. }
+            | RegisterAction::FindWaiters => {
                 return 0;
             }
         };

@@ -24,7 +24,7 @@ pub(super) fn is_silent(body: &Body) -> bool {
     let Body::Replicated(reply) = body else { return true };
     matches!(
         reply,
-        ReplicaReply::Register(RegisterReply::OwnerChanged)
+        ReplicaReply::Register(RegisterReply::OwnerChanged | RegisterReply::Waiters { .. })
             | ReplicaReply::Durable
             | ReplicaReply::DurableAll { .. }
             | ReplicaReply::InMemory

@@ -99,7 +99,8 @@ impl PagedKeys {
             RegisterAction::Confirm { .. } => Asked::Confirm(self.proposed[&(n, key.clone())].clone()),
             RegisterAction::Prepare { .. }
             | RegisterAction::Accept { .. }
-            | RegisterAction::AcceptFromReserve { .. } => return,
+            | RegisterAction::AcceptFromReserve { .. }
+            | RegisterAction::FindWaiters => return,
         };
         self.asked.insert((n, op), (key.clone(), asked));
     }

@@ -128,7 +128,7 @@ impl Consensus {
             RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
                 vote(Subject::Proposal(register_of(state).accepted_id()))
             }
-            RegisterAction::Read | RegisterAction::Confirm { .. } => return,
+            RegisterAction::Read | RegisterAction::Confirm { .. } | RegisterAction::FindWaiters => return,
         };
         self.asked.insert((n, view.oracle.node(&envelope.to.node), envelope.op), asked);
     }
@@ -160,6 +160,10 @@ impl Consensus {
                     self.asked.insert(request, Asked::Vote { phase, may_use_reserve });
                 }
             }
+            (_, RegisterReply::Waiters { exist: false }) => {
+                view.recorder.sometimes(Situation::ReleaseDeferred)
+            }
+            (_, RegisterReply::Waiters { exist: true }) => view.recorder.sometimes(Situation::ReleaseWatched),
             (_, RegisterReply::OwnerChanged) => view.recorder.sometimes(Situation::OwnerChanged),
             _ => {}
         }
@@ -202,6 +206,8 @@ fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId
     }
     let slot = batch.slot;
     let is_batched = results.len() > 1;
+    let is_shared = !results.is_empty() && batch.requests.iter().any(Request::is_deferrable);
+    view.recorder.sometimes_if(Situation::CleanupShared, is_shared);
     view.oracle.registers.lineage(slot).report(id, batch.learned, results);
     if view.profile.has_queues {
         job_queues::observe_proposed(view, slot, id, &batch.requests, verdicts);

@@ -161,6 +161,7 @@ pub(super) fn action_kind(action: &RegisterAction) -> &'static str {
         RegisterAction::Prepare { .. } => "PrepareRegister",
         RegisterAction::Accept { .. } => "AcceptRegister",
         RegisterAction::AcceptFromReserve { .. } => "AcceptFromReserve",
+        RegisterAction::FindWaiters => "FindWaiters",
     }
 }
 
@@ -175,6 +176,7 @@ pub(super) fn reply_kind(reply: &RegisterReply) -> &'static str {
         RegisterReply::Voted { .. } => "Voted",
         RegisterReply::VotedWithoutRoom { .. } => "VotedWithoutRoom",
         RegisterReply::Faulted(_) => "Faulted",
+        RegisterReply::Waiters { .. } => "Waiters",
     }
 }
 
@@ -295,7 +297,9 @@ impl Names {
                 let prepared = prepared.map(|ballot| format!(" under {}", self.ballot(ballot)));
                 batch.join(", ") + &prepared.unwrap_or_default()
             }
-            RegisterAction::Read | RegisterAction::Confirm { .. } => String::new(),
+            RegisterAction::Read | RegisterAction::Confirm { .. } | RegisterAction::FindWaiters => {
+                String::new()
+            }
             RegisterAction::Prepare { ballot, .. } => self.ballot(*ballot),
             RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
                 self.encoded(state)
@@ -311,6 +315,7 @@ impl Names {
             RegisterReply::Confirmed | RegisterReply::OwnerChanged | RegisterReply::Faulted(_) => {
                 String::new()
             }
+            RegisterReply::Waiters { exist } => exist.to_string(),
             RegisterReply::Voted { promised, newer: None }
             | RegisterReply::VotedWithoutRoom { promised, newer: None } => {
                 format!("promised {}", self.ballot(*promised))

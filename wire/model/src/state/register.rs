@@ -186,13 +186,10 @@ impl Register {
     pub fn guess(&self) -> Image {
         let entry = self.accepted().and_then(Proposal::tentative_entry);
         let mut image = Image::of(entry, &self.base(&Pages::default()));
-        image.is_locked = self.accepted().and_then(Proposal::intent).is_some();
+        let intent = self.accepted().and_then(Proposal::intent);
+        image.is_locked = intent.is_some();
+        image.is_secondary = intent.is_some_and(|intent| intent.claim.primary.is_some());
         image
-    }
-
-    /// The result of an inspection, if a quorum has reported this state in this generation of tombstone GC.
-    pub fn inspect(&self, gc_generation: GcGeneration) -> Inspection {
-        self.accepted().unwrap_or(&Proposal::default()).inspect(gc_generation)
     }
 
     /// Whether the replica has seen no ballot.

@@ -58,7 +58,7 @@ pub struct RegisterRequest {
     pub action: RegisterAction,
 }
 
-/// One step of consensus. The first three are sent only to a replica on the proposer's own node.
+/// One step of consensus. The first three and the last are sent only to a replica on the proposer's own node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegisterAction {
     /// Merges `learned`, then [proposes](anser_model::state::register::Register::propose). Replies:
@@ -103,6 +103,8 @@ pub enum RegisterAction {
         /// The proposer's encoded register.
         state: Bytes,
     },
+    /// Asks whether a watch awaits a change of the key. Reply: `Waiters`, without disk access.
+    FindWaiters,
 }
 
 /// A replica's reply to a [`RegisterRequest`].
@@ -157,6 +159,11 @@ pub enum RegisterReply {
         /// The replica's encoded register, if its proposal is higher than the proposer's.
         newer: Option<Bytes>,
     },
+    /// The reply to `FindWaiters`.
+    Waiters {
+        /// Whether a waiter or a journal selects the key.
+        exist: bool,
+    },
 }
 
 impl ExecuteRequest {
@@ -182,7 +189,10 @@ impl RegisterRequest {
                     + learned.as_ref().map_or(0, Bytes::len)
             }
             RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => state.len(),
-            RegisterAction::Read | RegisterAction::Confirm { .. } | RegisterAction::Prepare { .. } => 0,
+            RegisterAction::Read
+            | RegisterAction::Confirm { .. }
+            | RegisterAction::Prepare { .. }
+            | RegisterAction::FindWaiters => 0,
         };
         self.key.as_bytes().len() + action_bytes
     }
@@ -211,7 +221,10 @@ impl RegisterReply {
             RegisterReply::Voted { newer, .. } | RegisterReply::VotedWithoutRoom { newer, .. } => {
                 newer.as_ref().map_or(0, Bytes::len)
             }
-            RegisterReply::Preparing { .. } | RegisterReply::Confirmed | RegisterReply::OwnerChanged => 0,
+            RegisterReply::Preparing { .. }
+            | RegisterReply::Confirmed
+            | RegisterReply::OwnerChanged
+            | RegisterReply::Waiters { .. } => 0,
         }
     }
 

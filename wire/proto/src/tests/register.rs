@@ -47,6 +47,7 @@ fn extended_request() -> Request {
         keeping: Some(Keeping { first: Hlc(4), until: Hlc(6) }),
         confirmations: vec![ReplyConfirmation { hash: 7, latest: Hlc(3) }],
         is_move: true,
+        is_deferrable: true,
     };
     Request { extension: Some(Box::new(extension)), ..request() }
 }
@@ -101,6 +102,7 @@ pub(super) fn samples() -> Vec<Body> {
         RegisterAction::Prepare { ballot: BALLOT, known: ID },
         RegisterAction::Accept { state: STATE },
         RegisterAction::AcceptFromReserve { state: STATE },
+        RegisterAction::FindWaiters,
     ];
     let verdicts = vec![Verdict::Replied(replies()), Verdict::TooOld { after: Hlc(5) }, Verdict::TooNew];
     let refusals = vec![Verdict::Withheld, Verdict::NoRoom, Verdict::Forgotten, Verdict::NoRoomForAnyAttempt];
@@ -120,6 +122,7 @@ pub(super) fn samples() -> Vec<Body> {
         }]),
         RegisterReply::VotedWithoutRoom { promised: BALLOT, newer: Some(STATE) },
         RegisterReply::Proposed { state: STATE, id: ID, verdicts: refusals, gc_generation },
+        RegisterReply::Waiters { exist: true },
     ];
     let mut bodies = vec![
         Body::Client(ClientRequest::Execute(execute(request()))),
@@ -149,6 +152,7 @@ pub(super) fn action_name(action: &RegisterAction) -> &'static str {
         RegisterAction::Prepare { .. } => "prepare",
         RegisterAction::Accept { .. } => "accept",
         RegisterAction::AcceptFromReserve { .. } => "accept from reserve",
+        RegisterAction::FindWaiters => "find waiters",
     }
 }
 
@@ -165,5 +169,6 @@ pub(super) fn reply_name(reply: &RegisterReply) -> &'static str {
         RegisterReply::Voted { .. } => "voted",
         RegisterReply::Faulted(_) => "faulted",
         RegisterReply::VotedWithoutRoom { .. } => "voted without room",
+        RegisterReply::Waiters { .. } => "waiters",
     }
 }

@@ -4,6 +4,7 @@ use super::{ATTEMPTS_MAX, Next, RegisterCall};
 use crate::consensus::answer::Answer;
 use crate::consensus::preference::{Preference, ProposerRoute, SILENCE_US_MAX};
 use crate::consensus::target::transfer_us;
+use crate::consensus::transactions::deferral::DEFERRAL_MS_MAX;
 use crate::quorum::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::quorum::operation::Cx;
 use crate::quorum::view::Attempt;
@@ -104,7 +105,9 @@ impl RegisterCall {
         let share_us = left_us - left_us / RESERVE_PARTS;
         let usual_us = preference.patience_us(&route.proposer);
         let limit = now.plus_us(share_us.max(usual_us));
-        let sent_by = now.plus_us(transfer_us(self.request.payload_bytes()));
+        // A proposer that defers the request is not silent, and needs no probe.
+        let deferral_ms = if self.request.is_deferrable() { DEFERRAL_MS_MAX } else { 0 };
+        let sent_by = now.plus_ms(deferral_ms).plus_us(transfer_us(self.request.payload_bytes()));
         let until = sent_by.plus_us(SILENCE_US_MAX).min(limit);
         let resend_at = sent_by.plus_us(RESEND_US_FIRST.max(usual_us));
         self.patience = Some(ForwardWait { forward, until, resend_at, limit });
@@ -158,7 +161,10 @@ impl RegisterCall {
         let setback = match answer {
             Answer::Forwarded(ClientReply { outcome: Outcome::Executed(executed), clock }) => {
                 cx.view.learn_stamp(clock);
-                preference.sample(route.proposer, cx.now.tick.since_us(sent));
+                // The time of a deferred request says nothing about the proposer's speed.
+                if !self.request.is_deferrable() {
+                    preference.sample(route.proposer, cx.now.tick.since_us(sent));
+                }
                 return Next::Done(Ok(executed.replies));
             }
             // Another proposer would compete with this one, and add to the overload.

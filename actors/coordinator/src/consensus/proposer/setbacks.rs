@@ -36,6 +36,8 @@ impl Proposer {
         let may_have_applied = matches!(refusal, Refusal::Crashed | Refusal::DiskFailed);
         match self.stage {
             Stage::Idle | Stage::Parked | Stage::Loading(_) | Stage::BackingOff => return,
+            // A watch may be waiting.
+            Stage::Deferring(_) => return self.end_deferral(cx),
             Stage::Proposing(_) if may_have_applied => self.mark_proposed(|_| true),
             Stage::Proposing(_) | Stage::Preparing(_) | Stage::Accepting(..) => {}
             // The replica may be intact under a new owner. If not, it refuses the next `Propose`.
@@ -139,6 +141,7 @@ impl Proposer {
             }
             Stage::Idle
             | Stage::Parked
+            | Stage::Deferring(_)
             | Stage::Loading(_)
             | Stage::Proposing(_)
             | Stage::Confirming(_)

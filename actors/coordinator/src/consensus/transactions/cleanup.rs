@@ -8,6 +8,8 @@
 //! A transaction renews its lease only at its primary. If it has done so, the primary refuses the first step
 //! of a resolution for an ended lease, and the task ends.
 //!
+//! The requests that finish a record may be [deferred](super::deferral), unless records accumulate (I-371).
+//!
 //! Invariants (I-61, I-62): the second step follows the acknowledgement of all of the first. A task is
 //! dropped only after it has tried every key, so that an unavailable key keeps no other locked.
 
@@ -23,7 +25,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec;
 use anser_machine::{Count, RegisterCount};
 use anser_model::Key;
-use anser_model::state::register::{CommitRecord, Request};
+use anser_model::state::register::{CommitRecord, RECORDS_MAX, Request, RequestExtension};
 use anser_model::types::operation::{Claim, RENEWED_LEASE_MS_MIN, Reply, TransactionCommand, TransactionId};
 use anser_proto::client::{ClientReply, Outcome};
 use anser_proto::consensus::register::ExecuteRequest;
@@ -32,14 +34,29 @@ use anser_proto::{Body, Capability, Tick};
 /// Most requests that a task sends together, as one wave.
 const WAVE_MAX: u8 = 128;
 const _: () = assert!(WAVE_MAX <= Attempt::ARMING.0);
+/// A record's requests are deferrable only while its key has at most this many records. Every proposal stores
+/// and sends them, and too many stop the key's transactions.
+const DEFERRING_RECORDS_MAX: usize = RECORDS_MAX / 8;
+/// Nor are they if its keys exceed this size. That is less than one wave, so a large transaction never waits.
+const DEFERRING_BYTES_MAX: usize = 2 << 10;
+const _: () = assert!(DEFERRING_BYTES_MAX / size_of::<Key>() <= WAVE_MAX as usize);
+/// Nor are they beside this many tasks, which leaves most of the budget to those that calls wait for.
+const DEFERRING_TASKS_MAX: usize = Cleanup::BUDGET.sending_max / 4;
 
 pub(in crate::consensus) type Cleanups = Runner<Cleanup>;
 
 /// The work that a key's decided state asks for.
 #[derive(Debug)]
 pub(in crate::consensus) enum Work {
-    Finish(CommitRecord),
-    Resolve { claim: Claim, is_expired: bool },
+    /// `records` is the number of the key's records.
+    Finish {
+        record: CommitRecord,
+        records: usize,
+    },
+    Resolve {
+        claim: Claim,
+        is_expired: bool,
+    },
 }
 
 /// Identifies a task. A primary's record may appear while its intent is still being resolved.
@@ -56,6 +73,8 @@ pub(in crate::consensus) struct Cleanup {
     id: CleanupId,
     /// The size of a record's keys. Zero for an intent, which blocks a call and so is never refused for size.
     held_bytes: usize,
+    /// Whether its requests may wait for others to share their rounds.
+    is_deferrable: bool,
     /// The command of the current step.
     command: TransactionCommand,
     /// The command of the second step, until that begins.
@@ -76,13 +95,19 @@ impl Work {
         let may_be_renewed =
             self.may_be_renewed() && cx.view.protocol.supports(Capability::LargeTransactions);
         let count = match self {
-            Work::Finish(_) => None,
+            Work::Finish { .. } => None,
             // The primary's answer shows whether the lease has ended.
             Work::Resolve { .. } if may_be_renewed => None,
             Work::Resolve { is_expired: true, .. } => Some(RegisterCount::IntentExpired),
             Work::Resolve { is_expired: false, .. } => Some(RegisterCount::IntentWounded),
         };
+        let has_few_records =
+            matches!(self, Work::Finish { records, .. } if records <= DEFERRING_RECORDS_MAX);
         let mut cleanup = Cleanup::new(key_id, self);
+        cleanup.is_deferrable = has_few_records
+            && cleanup.held_bytes <= DEFERRING_BYTES_MAX
+            && cleanups.running() < DEFERRING_TASKS_MAX
+            && cx.view.protocol.supports(Capability::DeferredCleanups);
         if may_be_renewed {
             cleanup.command = TransactionCommand::Expire { id: cleanup.id.transaction };
         }
@@ -102,18 +127,21 @@ impl Work {
 impl Cleanup {
     fn new(key_id: KeyId, work: Work) -> Cleanup {
         let id = match &work {
-            Work::Finish(record) => CleanupId { key_id, transaction: record.id, is_finish: true },
+            Work::Finish { record, .. } => CleanupId { key_id, transaction: record.id, is_finish: true },
             Work::Resolve { claim, .. } => CleanupId { key_id, transaction: claim.id, is_finish: false },
         };
         let command = TransactionCommand::Release { id: id.transaction, commits: id.is_finish };
         let (unsent, last) = match work {
-            Work::Finish(record) => (record.secondaries.into(), TransactionCommand::Forget { id: record.id }),
+            Work::Finish { record, .. } => {
+                (record.secondaries.into(), TransactionCommand::Forget { id: record.id })
+            }
             Work::Resolve { claim, .. } => (VecDeque::from_iter(claim.primary), command.clone()),
         };
         let key_bytes = |key: &Key| size_of::<Key>() + key.as_bytes().len();
         Cleanup {
             held_bytes: if id.is_finish { unsent.iter().map(key_bytes).sum() } else { 0 },
             id,
+            is_deferrable: false,
             command,
             last: Some(last),
             untried: unsent.len(),
@@ -127,7 +155,15 @@ impl Cleanup {
     /// Queues a key whose request was not acknowledged, behind those that have not been tried.
     fn repeat(&mut self, key: Key) {
         self.has_failure = true;
+        self.is_deferrable = false;
         self.unsent.push_back(key);
+    }
+
+    /// The request of the current step.
+    fn request(&self) -> Request {
+        let deferrable = || Box::new(RequestExtension { is_deferrable: true, ..RequestExtension::default() });
+        let extension = self.is_deferrable.then(deferrable);
+        Request { commands: vec![self.command.clone().into()], extension, ..read() }
     }
 }
 
@@ -168,7 +204,7 @@ impl Task for Cleanup {
             let request = ExecuteRequest {
                 keyspace: keyspace.clone(),
                 key: key.clone(),
-                request: Request { commands: vec![self.command.clone().into()], ..read() },
+                request: self.request(),
                 read_level: None,
                 write_level: None,
             };

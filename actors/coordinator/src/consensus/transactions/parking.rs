@@ -223,7 +223,9 @@ impl Parking {
         }
         let Some(pending) = &mut self.decided else { return Vec::new() };
         self.review_at = NEVER;
-        let mut tasks: Vec<Work> = pending.records.drain(..).map(Work::Finish).collect();
+        let records = pending.records.len();
+        let finish = |record| Work::Finish { record, records };
+        let mut tasks: Vec<Work> = pending.records.drain(..).map(finish).collect();
         let Some(intent) = &pending.intent else { return tasks };
         let holder = &intent.claim;
         let requests = || queue.batched().chain(queue.waiting()).map(|call| &call.request);

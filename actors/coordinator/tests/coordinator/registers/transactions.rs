@@ -5,23 +5,23 @@ use anser_model::types::operation::{Age, Claim, TransactionCommand, TransactionI
 use anser_proto::consensus::register::ExecuteReply;
 
 /// The transaction that holds the key. A lower number is older.
-const HOLDER: u8 = 5;
+pub(super) const HOLDER: u8 = 5;
 
-fn id(number: u8) -> TransactionId {
+pub(super) fn id(number: u8) -> TransactionId {
     TransactionId([number; 16])
 }
 
-fn lock(number: u8, primary: Option<&'static str>) -> Command {
+pub(super) fn lock(number: u8, primary: Option<&'static str>) -> Command {
     lease(number, primary, 250)
 }
 
-fn lease(number: u8, primary: Option<&'static str>, lease_ms: u64) -> Command {
+pub(super) fn lease(number: u8, primary: Option<&'static str>, lease_ms: u64) -> Command {
     let age = Age { began: Hlc(number.into()), tiebreak: 0 };
     let claim = Claim { id: id(number), age, primary: primary.map(key), lease_ms };
     TransactionCommand::Stage { claim, is_first: true }.into()
 }
 
-fn release(commits: bool) -> Command {
+pub(super) fn release(commits: bool) -> Command {
     TransactionCommand::Release { id: id(HOLDER), commits }.into()
 }
 
@@ -44,7 +44,7 @@ fn cleanups(sent: &[Envelope]) -> Vec<(Key, Command)> {
     sent.iter().filter_map(cleanup).collect()
 }
 
-fn acknowledge(bank: &mut Bank, cleanup: &Envelope, reply: Reply) -> Vec<Envelope> {
+pub(super) fn acknowledge(bank: &mut Bank, cleanup: &Envelope, reply: Reply) -> Vec<Envelope> {
     let executed = ExecuteReply {
         replies: vec![reply],
         replicas: 3,
@@ -56,7 +56,7 @@ fn acknowledge(bank: &mut Bank, cleanup: &Envelope, reply: Reply) -> Vec<Envelop
 }
 
 /// Advances time in steps, with all replicas answering.
-fn pass_ms(bank: &mut Bank, ms: u64) -> Vec<Envelope> {
+pub(super) fn pass_ms(bank: &mut Bank, ms: u64) -> Vec<Envelope> {
     (0..ms).flat_map(|_| bank.pass(1000)).collect()
 }
 

@@ -79,9 +79,7 @@ impl Waiters {
 
     /// Records a key whose fingerprint has changed in its journals, and notifies and removes its waiters.
     pub(crate) fn notify(&mut self, stored: &StoreKey, old: &StoredState, encoded: &Bytes, out: &mut Outbox) {
-        let Some((partition, keyspace, key)) = stored.parts() else { return };
-        let group = KeyGroup::of_prefix(key.as_bytes())
-            .map(|group| StoreKey::new(partition, keyspace, stored.position(), group.as_key()));
+        let Some((key, group)) = key_and_group(stored) else { return };
         let selecting = self.selecting(group.iter().chain([stored]), &key);
         let journaled = group.filter(|group| self.journals.includes(group, &key));
         if selecting.is_empty() && journaled.is_none() {
@@ -105,6 +103,13 @@ impl Waiters {
                 waiter.requester.reply(ReplicaReply::Changed, out);
             }
         }
+    }
+
+    /// Whether a waiter or a journal selects a key.
+    pub(crate) fn is_watched(&self, stored: &StoreKey) -> bool {
+        let Some((key, group)) = key_and_group(stored) else { return false };
+        !self.selecting(group.iter().chain([stored]), &key).is_empty()
+            || group.is_some_and(|group| self.journals.includes(&group, &key))
     }
 
     /// The numbers of the waiters that select a key, among those with some index keys.
@@ -137,6 +142,14 @@ impl Waiters {
         }
         Some(waiter)
     }
+}
+
+/// A stored key's name, and the index key of its group if it has one.
+fn key_and_group(stored: &StoreKey) -> Option<(Key, Option<StoreKey>)> {
+    let (partition, keyspace, key) = stored.parts()?;
+    let group = KeyGroup::of_prefix(key.as_bytes())
+        .map(|group| StoreKey::new(partition, keyspace, stored.position(), group.as_key()));
+    Some((key, group))
 }
 
 /// Whether `new` is a register that differs from the old one only in its ballots and request IDs.

@@ -32,6 +32,17 @@ fn only_a_new_revision_or_a_removal_notifies_a_waiter() {
 }
 
 #[test]
+fn only_the_local_proposer_learns_whether_a_key_has_a_waiter() {
+    let waiters = |exist| [reply(RegisterReply::Waiters { exist })];
+    let mut bench = empty();
+    arm(&mut bench, WatchSelection::Key(key("other")));
+    assert_eq!(bench.send(RegisterAction::FindWaiters), waiters(false));
+    arm(&mut bench, WatchSelection::Key(key("k")));
+    assert_eq!(bench.send(RegisterAction::FindWaiters), waiters(true));
+    assert_eq!(bench.send_as(remote(), RegisterAction::FindWaiters), [refused(Refusal::NotAllowed)]);
+}
+
+#[test]
 fn journal_names_a_new_revision_and_an_intent_but_not_a_slow_read() {
     let age = Age { began: Default::default(), tiebreak: 0 };
     let claim = Claim { id: TransactionId([1; 16]), age, primary: Some(key("p")), lease_ms: 1_000 };

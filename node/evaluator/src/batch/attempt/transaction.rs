@@ -30,8 +30,8 @@ const WIDE_KEYS: usize = 512;
 /// For the length of a lease, a key of a wide batch counts this often. Under the primary's lock it is found
 /// by an evaluation, peeked at, and only then locked.
 const WIDE_KEY_WEIGHT: usize = 3;
-/// A batch gives up a short lease for a longer one only while it has this much time left.
-const RELOCK_TIME_MIN: Duration = Duration::from_secs(2);
+/// A lock that takes longer than this has waited for its key's transaction, and not just for a release.
+const RELEASE_MS_MAX: u64 = 50;
 
 /// The result of replacing the secondaries' drafts.
 struct Replaced<E> {
@@ -94,9 +94,9 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         // is known, which is therefore estimated.
         let certain = self.members.iter().filter(|member| member.call.needs_locks());
         let declared = certain.map(|member| member.call.keys.len()).max().unwrap_or(0);
-        let expects_wide = self.is_wide();
-        let weight = if expects_wide { WIDE_KEY_WEIGHT } else { 1 };
+        let weight = if self.is_wide() { WIDE_KEY_WEIGHT } else { 1 };
         self.driver.expect_keys(declared.max(self.precedent.keys.len() * weight));
+        let asked_at = self.host.now();
         // The lock returns the primary's content, which thus needs no guess.
         self.driver.stage(vec![(primary.clone(), Command::Piece(PieceCommand::Image))]);
         let Some(Reply::Image(image)) = self.drive(Duration::ZERO).await?.pop() else {
@@ -113,11 +113,13 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         // The calls that have arrived during the wait share the lock. They may still join, since it is the
         // commit that confirms them.
         let has_changed = self.fill() || image.digest() != self.guesses.digest(primary);
-        // The rehearsal stands if it had the same calls and the right guess. If the primary was busy, the
-        // batch has waited for it, and the time that the rehearsal has seen is outdated.
+        // The rehearsal stands if it had the same calls and the right guess. If the batch has waited for the
+        // primary, the time that the rehearsal has seen is outdated.
+        let is_slow = self.host.now() > asked_at.plus_ms(RELEASE_MS_MAX);
+        let has_waited = self.guesses.is_busy(primary) || (is_slow && self.guesses.is_unreleased(primary));
         if let Some(evaluation) = rehearsal
             && !has_changed
-            && !self.guesses.is_busy(primary)
+            && !has_waited
         {
             self.guesses.hold(primary.clone());
             return Ok(evaluation);
@@ -131,15 +133,6 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let evaluation = self.evaluate().await?;
         // An inspection would probably find these intents too, and cost a further wave.
         self.guesses.contest_busy_keys();
-        // Without a renewal of its lease, another gateway would abort this run, which would find that out
-        // only after it had locked all its keys.
-        if !self.guesses.lease.is_renewable()
-            && self.is_wide()
-            && !expects_wide
-            && self.time_left() >= RELOCK_TIME_MIN
-        {
-            return Err(Interruption::Restart(CallFailure::Expired));
-        }
         Ok(evaluation)
     }
 

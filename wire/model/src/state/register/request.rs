@@ -42,6 +42,9 @@ pub struct RequestExtension {
     /// Whether the request stores only data that its transaction removes from another key. It then runs while
     /// disk space is low. Only a node's own gateway may set it.
     pub is_move: bool,
+    /// Whether a `Release` or a `Forget` may wait briefly at the proposer, to share a round with the key's
+    /// next request.
+    pub is_deferrable: bool,
 }
 
 /// The period in which a receiver asks for a reply. It is the same in all attempts.
@@ -98,6 +101,19 @@ impl Request {
     /// See [`RequestExtension::is_move`].
     pub fn is_move(&self) -> bool {
         self.extension.as_ref().is_some_and(|extension| extension.is_move)
+    }
+
+    /// See [`RequestExtension::is_deferrable`]. No other request is.
+    #[inline]
+    pub fn is_deferrable(&self) -> bool {
+        use TransactionCommand::{Forget, Release};
+        self.extension.as_ref().is_some_and(|extension| extension.is_deferrable)
+            && matches!(self.transaction(), Some(Release { .. } | Forget { .. }))
+    }
+
+    /// Whether the request is a [`Release`](TransactionCommand::Release).
+    pub fn is_release(&self) -> bool {
+        matches!(self.transaction(), Some(TransactionCommand::Release { .. }))
     }
 
     /// Whether the request adds data to the cluster, and so fails while too few replicas have disk space.

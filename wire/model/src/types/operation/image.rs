@@ -32,6 +32,9 @@ pub struct Image {
     /// Whether a [peek](super::PieceCommand::Peek) has found an intent on the key.
     #[serde(skip)]
     pub is_locked: bool,
+    /// Whether that intent is a secondary's, whose transaction may have committed already.
+    #[serde(skip)]
+    pub is_secondary: bool,
     /// The key's pages in the cache of the local coordinator. They are shared in memory, and never encoded.
     #[serde(skip)]
     pub pages: PageMap,
