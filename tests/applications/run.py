@@ -2,13 +2,16 @@
 """Runs unmodified Redis applications in a linearizable keyspace.
 
 Each `app_NAME.py` runs in its own process and directory. Producers and workers use different nodes. Each job
-queue runs the workload of queues.py. The Python packages are in requirements.txt; Debian has ruby-sidekiq and
-prometheus-redis-exporter.
+queue runs the workload of queues.py, and the calls of backlogs.py. The Python packages are in
+requirements.txt; Debian has ruby-sidekiq, prometheus-redis-exporter, php-cli, php-redis and
+php-laravel-framework.
 
 To add an application, write an `app_NAME.py` with a `check` function, and pin its version in
-requirements.txt. `--scale 0.02` shrinks the workload for a debug build.
+requirements.txt. `--scale 0.02` shrinks the workload for a debug build. The name `backlogs` selects all
+`NAME_backlog`, which also run against Redis with `--redis-server`.
 """
 
+import argparse
 import contextlib
 import os
 import signal
@@ -23,8 +26,10 @@ import servers
 
 HERE = Path(__file__).resolve().parent
 NAMES = sorted(path.stem.removeprefix("app_") for path in HERE.glob("app_*.py"))
+BACKLOGS = [name for name in NAMES if name.endswith("_backlog")]
 WITHIN_S = 2400
 LOG_LINES = 30
+PYTHON_VARIABLES = {"PYTHONPATH": str(HERE), "PYTHONDONTWRITEBYTECODE": "1"}
 
 
 def variables(cluster):
@@ -34,8 +39,6 @@ def variables(cluster):
         "NODE_URLS": " ".join(f"redis://127.0.0.1:{port}/{database}" for port in cluster.ports),
         "NODE_PID_FILES": " ".join(str(cluster.directory / node / "pid") for node in cluster.names),
         "SPARE_PORT": str(servers.free_ports()),
-        "PYTHONPATH": str(HERE),
-        "PYTHONDONTWRITEBYTECODE": "1",
     }
 
 
@@ -52,33 +55,45 @@ def call(command, directory, environment):
                 os.killpg(process.pid, signal.SIGKILL)
 
 
-def run(binary, name, scale):
-    options = ["--no-restart"] if name.endswith("_sentinel") else []
-    with servers.anser(binary, *options) as cluster, tempfile.TemporaryDirectory() as directory:
-        environment = os.environ | variables(cluster) | {"JOBS_SCALE": str(scale)}
+def check(name: str, environment: dict[str, str]) -> bool:
+    with tempfile.TemporaryDirectory() as directory:
         command = [sys.executable, "-B", "-c", f"import app_{name}; app_{name}.check()"]
         started = time.monotonic()
-        status = call(command, directory, environment)
+        status = call(command, directory, os.environ | PYTHON_VARIABLES | environment)
         log = Path(directory, "workers.log")
         if status and log.exists():
             print(*log.read_text().splitlines()[-LOG_LINES:], sep="\n")
+        print(f"{name}: {'FAILED' if status else 'passed'} in {time.monotonic() - started:.0f} s", flush=True)
+        return status == 0
+
+
+def run(name: str, options: argparse.Namespace) -> bool:
+    scale = {"JOBS_SCALE": str(options.scale)}
+    if options.redis_server:
+        with servers.redis_server(options.redis_server) as port:
+            return check(name, scale | {"NODE_URLS": " ".join([f"redis://127.0.0.1:{port}/0"] * 3)})
+    with servers.anser(options.anser, *(["--no-restart"] if name.endswith("_sentinel") else [])) as cluster:
+        has_passed = check(name, scale | variables(cluster))
         for node_log in cluster.directory.glob("*/*log"):
             for line in node_log.read_text().splitlines():
                 if "refused a Redis command" in line:
                     print(line)
-        print(f"{name}: {'FAILED' if status else 'passed'} in {time.monotonic() - started:.0f} s", flush=True)
-        return status == 0
+        return has_passed
 
 
 def main():
     parser = servers.arguments(__doc__)
     parser.add_argument("names", nargs="*", default=NAMES, help=f"default: {' '.join(NAMES)}")
     parser.add_argument("--scale", type=float, default=1, help="multiplies the numbers of jobs; default: 1")
+    parser.add_argument("--redis-server", help="the binary of Redis, to check the backlogs themselves")
     options = parser.parse_args()
+    names = [name for given in options.names for name in (BACKLOGS if given == "backlogs" else [given])]
+    if options.redis_server and not set(names) <= set(BACKLOGS):
+        parser.error("only the backlogs run against Redis; add the name `backlogs`")
     started = time.monotonic()
-    failed = [name for name in options.names if not run(options.anser, name, options.scale)]
+    failed = [name for name in names if not run(name, options)]
     print(
-        f"{len(options.names)} applications in {time.monotonic() - started:.0f} s; failed:",
+        f"{len(names)} applications in {time.monotonic() - started:.0f} s; failed:",
         *failed or ["none"],
     )
     return 1 if failed else 0
