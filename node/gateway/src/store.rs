@@ -32,7 +32,7 @@ mod transaction;
 mod waiting_clients;
 mod walk;
 
-pub(crate) use abandoned::{Abandonment, KeyClaim, WriteKind, WriteSet, WriteTarget};
+pub(crate) use abandoned::{Abandonment, GiveWaySignal, KeyClaim, WriteKind, WriteSet, WriteTarget};
 pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub(crate) use delivery::transfer_time;

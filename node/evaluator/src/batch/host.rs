@@ -142,6 +142,11 @@ pub trait BatchHost {
     /// Whether a call is overdue, and its client has left.
     fn is_abandoned(&self, call: &BatchCall<Self::Ticket>) -> bool;
 
+    /// Whether an abandoned call must end even if it is a clean-up.
+    fn must_give_way(&self, _call: &BatchCall<Self::Ticket>) -> bool {
+        false
+    }
+
     /// Ends a call.
     fn finish(&self, ticket: Self::Ticket, outcome: CallOutcome<Self::Error>);
 

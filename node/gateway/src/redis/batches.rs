@@ -10,10 +10,10 @@
 use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
 use crate::cause::Cause;
-use crate::store::{Keyspace, PERSISTENCE, PartDelivery, Persistence, Store, StoreError};
+use crate::store::{GiveWaySignal, Keyspace, PERSISTENCE, PartDelivery, Persistence, Store, StoreError};
 use anser_evaluator::batch::{self, BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated};
 use anser_evaluator::{Workspace, WorkspaceLimits};
-use anser_model::types::operation::{Environment, Reply};
+use anser_model::types::operation::{Command, Environment, PieceCommand, Reply};
 use anser_model::{Hlc, Key, KeyspaceId};
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
@@ -27,6 +27,8 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+/// A batch advances while its waves of requests succeed at shorter intervals than this.
+const ADVANCE_GAP_MAX: Duration = Duration::from_secs(4);
 /// A call waits for locks, and restarts, until this long after the latest start of its command.
 pub(super) const LOCK_WAIT: Duration = Duration::from_secs(2);
 /// The further time for which a call may run in a shared batch, for each key after its first, and in all.
@@ -62,12 +64,21 @@ struct Ticket {
     parted: CancellationToken,
     is_move: bool,
     is_repeated: bool,
+    is_final: bool,
+    give_way: Option<GiveWaySignal>,
     is_brief: bool,
     declared_keys: usize,
     /// The time from which the call is overdue. A large batch postpones only its own copy of it.
     deadline: Instant,
     /// It holds at most two messages, since a batch awaits each evaluation unless it gives the call up.
     messages: mpsc::UnboundedSender<BatchMessage>,
+}
+
+impl Ticket {
+    /// The signal of a final transaction. Any other call may be a clean-up, which must not give way.
+    fn final_give_way(&self) -> Option<&GiveWaySignal> {
+        self.give_way.as_ref().filter(|_| self.is_final)
+    }
 }
 
 /// A call, without its commands.
@@ -81,6 +92,10 @@ pub(super) struct Submission {
     pub is_move: bool,
     /// Whether the call has a later deadline than at first, so that its client may give up before it.
     pub is_repeated: bool,
+    /// Whether it is a block's final transaction, which continues without its client while it advances.
+    pub is_final: bool,
+    /// If this is raised, the call ends without effect, unless its commit has been sent.
+    pub give_way: Option<GiveWaySignal>,
     pub keyspace: Keyspace,
     pub limits: WorkspaceLimits,
     /// A longer evaluation makes a call on one key run alone.
@@ -116,6 +131,8 @@ impl CallBatches {
             parted,
             is_move,
             is_repeated,
+            is_final,
+            give_way,
             keyspace,
             limits,
             shared_run_max,
@@ -139,6 +156,8 @@ impl CallBatches {
                 parted,
                 is_move,
                 is_repeated,
+                is_final,
+                give_way,
                 is_brief,
                 declared_keys: keys.len(),
                 deadline,
@@ -194,6 +213,8 @@ struct Runner<'a> {
     evaluated: RefCell<EvaluatedCalls>,
     /// The extension that the slow calls of the current batch have left.
     extension_left: Cell<Duration>,
+    /// The current batch counts as advancing until then. Once that time has passed, it never does again.
+    advances_until: Cell<Instant>,
     memory: Reservation,
     admission: RefCell<Option<SemaphorePermit<'a>>>,
 }
@@ -201,26 +222,41 @@ struct Runner<'a> {
 /// The calls that the current batch has evaluated, whose writes its requests may carry.
 #[derive(Default)]
 struct EvaluatedCalls {
-    /// The `parted` token and the channel of each.
-    clients: Vec<(CancellationToken, mpsc::UnboundedSender<BatchMessage>)>,
+    clients: Vec<EvaluatedClient>,
     /// Whether one of them is no move.
     may_add_data: bool,
+}
+
+/// The parts of a [`Ticket`] that show whether its client waits.
+struct EvaluatedClient {
+    parted: CancellationToken,
+    give_way: Option<GiveWaySignal>,
+    messages: mpsc::UnboundedSender<BatchMessage>,
 }
 
 impl EvaluatedCalls {
     fn add(&mut self, ticket: &Ticket) {
         self.may_add_data |= !ticket.is_move;
-        if !self.clients.iter().any(|(_, messages)| messages.same_channel(&ticket.messages)) {
-            self.clients.push((ticket.parted.clone(), ticket.messages.clone()));
+        if !self.clients.iter().any(|client| client.messages.same_channel(&ticket.messages)) {
+            self.clients.push(EvaluatedClient {
+                parted: ticket.parted.clone(),
+                give_way: ticket.final_give_way().cloned(),
+                messages: ticket.messages.clone(),
+            });
         }
     }
 
     fn remove(&mut self, ticket: &Ticket) {
-        self.clients.retain(|(_, messages)| !messages.same_channel(&ticket.messages));
+        self.clients.retain(|client| !client.messages.same_channel(&ticket.messages));
     }
 
     fn has_client(&self) -> bool {
-        self.clients.iter().any(|(parted, messages)| !parted.is_cancelled() && !messages.is_closed())
+        self.clients.iter().any(|client| !client.parted.is_cancelled() && !client.messages.is_closed())
+    }
+
+    /// Whether there is only one call, a final transaction that must give way.
+    fn must_give_way(&self) -> bool {
+        matches!(self.clients.as_slice(), [EvaluatedClient { give_way: Some(signal), .. }] if signal.is_raised())
     }
 }
 
@@ -232,6 +268,7 @@ impl<'a> Runner<'a> {
             durable: Cell::new(0),
             evaluated: RefCell::default(),
             extension_left: Cell::new(SHARED_RUN_EXTENSION_MAX),
+            advances_until: Cell::new(Instant::now()),
             memory: context.budget.empty_reservation(),
             admission: RefCell::new(None),
         }
@@ -277,6 +314,10 @@ impl<'a> Runner<'a> {
     }
 
     async fn send_part(&self, part: Part, timeout: Duration) -> Result<Vec<Reply>, PartError<StoreError>> {
+        // A large batch notices only after its peeks that it must give way. A failed peek is harmless.
+        if self.evaluated.borrow().must_give_way() && part.commands == [Command::Piece(PieceCommand::Peek)] {
+            return Err(PartError { error: StoreError::WaitedTooLong, maybe_applied: false });
+        }
         let caller = self.caller.borrow().clone();
         let until = Instant::now() + timeout + PERSISTENCE.saturating_sub(LOCK_WAIT);
         let has_client = || self.evaluated.borrow().has_client();
@@ -315,6 +356,7 @@ impl BatchHost for Runner<'_> {
     fn begin(&self, began: Hlc) -> TransactionDriver<StoreError> {
         // Each batch begins once, however often it restarts.
         self.extension_left.set(SHARED_RUN_EXTENSION_MAX);
+        self.advances_until.set(Instant::now() + ADVANCE_GAP_MAX);
         self.evaluated.take();
         self.context.store.driver(began)
     }
@@ -365,7 +407,12 @@ impl BatchHost for Runner<'_> {
                 .map(|_| Err(PartError { error: error.clone(), maybe_applied: false }))
                 .collect();
         }
-        join_all(parts.into_iter().map(|part| self.send_part(part, timeout))).await
+        let results = join_all(parts.into_iter().map(|part| self.send_part(part, timeout))).await;
+        let now = Instant::now();
+        if now < self.advances_until.get() && results.iter().all(Result::is_ok) {
+            self.advances_until.set(now + ADVANCE_GAP_MAX);
+        }
+        results
     }
 
     async fn pause(&self, longest: Duration) {
@@ -385,9 +432,17 @@ impl BatchHost for Runner<'_> {
     }
 
     fn is_abandoned(&self, BatchCall { ticket, .. }: &BatchCall<Ticket>) -> bool {
+        if ticket.give_way.as_ref().is_some_and(GiveWaySignal::is_raised) {
+            return true;
+        }
         // A client may also close only its sending side, and so a call that is in time still runs.
         let has_left = ticket.ending.is_cancelled() || ticket.messages.is_closed();
-        has_left && (ticket.is_repeated || ticket.deadline <= Instant::now())
+        let is_advancing = || ticket.is_final && Instant::now() < self.advances_until.get();
+        has_left && (ticket.is_repeated || (ticket.deadline <= Instant::now() && !is_advancing()))
+    }
+
+    fn must_give_way(&self, call: &BatchCall<Ticket>) -> bool {
+        call.ticket.final_give_way().is_some_and(GiveWaySignal::is_raised)
     }
 
     fn finish(&self, ticket: Ticket, outcome: CallOutcome<StoreError>) {

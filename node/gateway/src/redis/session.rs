@@ -29,7 +29,7 @@ use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::redis::keyspace::counts::KeyCounts;
 use crate::refusals::Refusals;
-use crate::store::{Abandonment, Keyspace, Store, StoreError, WriteSet};
+use crate::store::{Abandonment, GiveWaySignal, Keyspace, Store, StoreError, WriteSet};
 use anser_model::Key;
 use anser_model::types::operation::{Command, Revision};
 use anser_quic::LogLimiter;
@@ -195,6 +195,8 @@ pub(crate) struct Session {
     pub(crate) barrier_writes: RefCell<WriteSet>,
     /// Set while later writes wait for those of this connection, whose client may have left.
     pub(crate) abandonment: RefCell<Option<Abandonment>>,
+    /// Raised while such a write has waited for long.
+    give_way: GiveWaySignal,
     /// Whether the connection must close without starting another command.
     pub(crate) has_quit: Cell<bool>,
     /// Set while the next reply is that of a blocking command without a result: the [writes](Session::writes)
@@ -233,6 +235,7 @@ impl Session {
             protected_keys: Default::default(),
             barrier_writes: RefCell::default(),
             abandonment: RefCell::default(),
+            give_way: GiveWaySignal::default(),
             has_quit: Cell::new(false),
             writes_before_outage: Cell::new(None),
             transaction_bytes: Cell::new(0),

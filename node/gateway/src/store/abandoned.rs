@@ -16,16 +16,21 @@
 //! - A block that runs per key releases each key once it has written it.
 //! - A write does not wait for large writes with which it commutes, as a pop does with a push at the other
 //!   end of its list.
+//! - A block that runs per key first writes the keys for which others wait.
+//! - Invariant (I-361): a large call that has destroyed nothing gives way to a small write that has waited
+//!   for a second. Not to a large one, which may be its own resend: neither would then ever finish.
 //!
 //! Each abandoned connection or request has one entry, whose size the limits on its commands bound.
 
 mod table;
 mod write_set;
 
+pub(crate) use table::GiveWaySignal;
 pub(crate) use write_set::{WriteKind, WriteSet, WriteTarget};
 
 use super::{Store, StoreError};
 use crate::lock::lock;
+use anser_model::Key;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -36,6 +41,8 @@ use tokio::time::{Instant, timeout};
 const LARGE_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How often that wait checks that its client is still connected.
 const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// A small write waits this long for large ones before it asks them to give way.
+const GIVE_WAY_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether a script may write keys that it has not declared.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,9 +71,14 @@ pub(crate) struct Abandonment {
 impl Store {
     /// Records that the client of some unfinished writes has left.
     pub(crate) fn abandon(&self, writes: &WriteSet) -> Abandonment {
+        self.abandon_with_signal(writes, GiveWaySignal::default())
+    }
+
+    /// Like [`Store::abandon`], for writes that can give way.
+    pub(crate) fn abandon_with_signal(&self, writes: &WriteSet, give_way: GiveWaySignal) -> Abandonment {
         let abandoned = &self.node_wide().abandoned;
         let mut table = lock(&abandoned.table);
-        let number = table.add(writes);
+        let number = table.add(writes, give_way);
         abandoned.has_entries.store(true, Ordering::Release);
         Abandonment { all: Arc::clone(abandoned), number }
     }
@@ -98,21 +110,25 @@ impl Store {
         let table = &self.node_wide().abandoned.table;
         // A fixed position bounds the entries to outwait.
         let position = own.unwrap_or_else(|| lock(table).next_number());
-        let patient_until = Instant::now() + LARGE_WAIT_MAX;
+        let began = Instant::now();
         let mut postponed = start_by;
         loop {
             let is_patient = is_patient();
             // Under one lock, since an entry may become large in between.
             let (large, any) = {
                 let mut table = lock(table);
-                let large = table.large_before(writes, position).filter(|_| is_patient);
+                let is_urgent = !writes.is_large() && began.elapsed() >= GIVE_WAY_AFTER;
+                let large = table.await_large(writes, position, is_urgent);
                 let any = if large.is_none() { table.start_writes(writes, position) } else { None };
                 (large, any)
             };
             if let Some(released) = large {
                 let wait = timeout(CLIENT_CHECK_INTERVAL, released.cancelled());
-                let _is_released = self.wait_to_start(patient_until, wait).await?;
-                postponed = start_by.max(Instant::now() + self.config().wait_max);
+                let until = if is_patient { began + LARGE_WAIT_MAX } else { start_by };
+                let _is_released = self.wait_to_start(until, wait).await?;
+                if is_patient {
+                    postponed = start_by.max(Instant::now() + self.config().wait_max);
+                }
                 continue;
             }
             // A late pop must not take a job for a client that has left meanwhile.
@@ -153,6 +169,11 @@ impl Abandonment {
     /// Records that its writes have turned out to be large.
     pub(crate) fn mark_large(&self) {
         lock(&self.all.table).mark_large(self.number);
+    }
+
+    /// The keys for which later writes have waited while it was large, without the first `skipped`.
+    pub(crate) fn awaited_keys(&self, skipped: usize) -> Vec<Key> {
+        lock(&self.all.table).awaited_keys(self.number, skipped)
     }
 
     /// Records that `count` of its writes to a target have finished. After the last, no write waits there.

@@ -95,31 +95,22 @@ impl Store {
         }
     }
 
-    /// Continues a request after the `failure` of its first attempt.
+    /// Continues a request after the `failure` of its first attempt. With `is_awaited`, it is a
+    /// [patient](Persistence::patient) write.
     pub(crate) async fn resume(
-        &self,
-        request: KeyCommands<'_>,
-        first: &FirstAttempt,
-        failure: Attempt,
-    ) -> Result<Executed, StoreError> {
-        let failed = Some(Box::new((first.start, failure)));
-        let delivery = StoreDelivery { start_by: None, failed, ..request.delivery() };
-        self.deliver(delivery, request.key.clone(), request.commands.to_vec()).await
-    }
-
-    /// Like [`Store::resume`], with a [patient](Persistence::patient) write.
-    pub(crate) async fn resume_patiently(
         &self,
         request: KeyCommands<'_>,
         first: FirstAttempt,
         failure: Attempt,
-        is_awaited: &dyn Fn() -> bool,
+        is_awaited: Option<&dyn Fn() -> bool>,
     ) -> Result<Executed, StoreError> {
         let failed = Some(Box::new((first.start, failure)));
-        let persistence = Persistence::patient(request.start_by, is_awaited);
+        let patience = is_awaited.map(|is_awaited| Persistence::patient(request.start_by, is_awaited));
+        let usual = request.delivery();
         let delivery =
-            StoreDelivery { start_by: None, failed, persistence: Some(persistence), ..request.delivery() };
+            StoreDelivery { start_by: None, failed, persistence: patience.or(usual.persistence), ..usual };
         let delivered = self.deliver(delivery, request.key.clone(), request.commands.to_vec());
+        let Some(persistence) = patience else { return delivered.await };
         // The first attempt holds the admission.
         persistence.release_in_overtime(|| drop(first), delivered).await
     }

@@ -68,5 +68,7 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
 }
 
 fn is_given_up<H: BatchHost>(host: &H, size: BatchSize, member: &BatchMember<H::Ticket>) -> bool {
-    (size != BatchSize::Cleanup || member.is_postponed) && host.is_abandoned(&member.call)
+    let may_continue =
+        size == BatchSize::Cleanup && !member.is_postponed && !host.must_give_way(&member.call);
+    !may_continue && host.is_abandoned(&member.call)
 }

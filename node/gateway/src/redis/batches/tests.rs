@@ -67,6 +67,8 @@ fn brief_call_stays_in_its_batch_while_its_thread_is_busy() {
                 ending,
                 is_move: false,
                 is_repeated: false,
+                is_final: false,
+                give_way: None,
                 is_brief,
                 declared_keys: 1,
                 deadline: Instant::now(),

@@ -4,7 +4,9 @@
 //! writes may need the same.
 
 use super::Session;
-use crate::store::{Abandonment, KeyClaim, Persistence, StoreError, WriteKind, WriteSet, WriteTarget};
+use crate::store::{
+    Abandonment, GiveWaySignal, KeyClaim, Persistence, StoreError, WriteKind, WriteSet, WriteTarget,
+};
 use anser_model::Key;
 use anser_model::ring::Permission;
 use anser_model::state::register::hands_over_data;
@@ -75,7 +77,7 @@ impl Session {
             }
         }
         if !writes.is_empty() {
-            self.abandonment.replace(Some(store.abandon(&writes)));
+            self.abandonment.replace(Some(store.abandon_with_signal(&writes, self.give_way.clone())));
         }
     }
 
@@ -86,6 +88,23 @@ impl Session {
         if let Some(abandonment) = &*self.abandonment.borrow() {
             abandonment.mark_large();
         }
+    }
+
+    /// Whether the client has left, and another client's write has waited for long. A large barrier must then
+    /// end, unless it has destroyed data.
+    pub(crate) fn must_give_way(&self) -> bool {
+        self.give_way.is_raised()
+    }
+
+    /// The signal for [`Session::must_give_way`], if the running barrier is large.
+    pub(crate) fn give_way_signal(&self) -> Option<GiveWaySignal> {
+        self.barrier_writes.borrow().is_large().then(|| self.give_way.clone())
+    }
+
+    /// See [`Abandonment::awaited_keys`].
+    pub(crate) fn awaited_keys(&self, skipped: usize) -> Vec<Key> {
+        let abandonment = self.abandonment.borrow();
+        abandonment.as_ref().map_or_else(Vec::new, |abandonment| abandonment.awaited_keys(skipped))
     }
 
     /// Records that the running barrier will not write a key any more.
@@ -196,38 +215,26 @@ impl Session {
         Ok(postponed)
     }
 
-    /// Like [`Session::execute`], for commands that are no part of a barrier.
+    /// Like [`Session::execute`], for commands that are no part of a barrier. With `is_awaited`, the outcome
+    /// of a write in doubt is asked for while that holds.
     pub(crate) async fn execute_in_order(
         &self,
         key: Key,
         commands: Vec<Command>,
         mut start_by: Instant,
+        is_awaited: Option<&dyn Fn() -> bool>,
     ) -> Result<Vec<Reply>, StoreError> {
         if self.store().may_have_abandoned_writes() && !commands.iter().all(Command::is_read) {
             let kinds = commands.iter().filter(|command| !command.is_read()).map(WriteKind::of);
             // Boxed, so that it does not enlarge the future of every request.
             start_by = Box::pin(self.outwait_abandoned_on(&key, kinds, start_by)).await?;
         }
-        self.execute(key, commands, start_by).await
-    }
-
-    /// Like [`Session::execute_in_order`] for a write, whose outcome is asked for while `is_awaited` holds.
-    pub(crate) async fn execute_patiently(
-        &self,
-        key: Key,
-        commands: Vec<Command>,
-        mut start_by: Instant,
-        is_awaited: &dyn Fn() -> bool,
-    ) -> Result<Vec<Reply>, StoreError> {
-        // A kept reply is asked for without any limit.
-        if hands_over_data(&commands) {
-            return self.execute_in_order(key, commands, start_by).await;
-        }
-        if self.store().may_have_abandoned_writes() {
-            let kinds = commands.iter().filter(|command| !command.is_read()).map(WriteKind::of);
-            start_by = self.outwait_abandoned_on(&key, kinds, start_by).await?;
-        }
-        self.execute_persistently(key, commands, start_by, Persistence::patient(start_by, is_awaited)).await
+        let persistence = match is_awaited {
+            // A kept reply is asked for without any limit.
+            Some(is_awaited) if !hands_over_data(&commands) => Persistence::patient(start_by, is_awaited),
+            _ => Persistence::after(start_by),
+        };
+        self.execute_persistently(key, commands, start_by, persistence).await
     }
 
     /// The writes of a script to keys that the running barrier has neither declared nor claimed.

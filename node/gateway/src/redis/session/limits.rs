@@ -18,6 +18,8 @@ pub(crate) struct SessionLimits {
     pub(crate) queued_bytes_max: usize,
     /// A block that writes more runs per key, if it may.
     pub(crate) block_bytes_max: usize,
+    /// The keys that a block's final transaction names, including absent ones.
+    pub(crate) final_keys: KeyLimits,
     /// More commands on one key are evaluated on a copy.
     pub(crate) request_commands_max: usize,
     /// A longer evaluation must not delay the other calls on its key.
@@ -33,6 +35,7 @@ impl Default for SessionLimits {
             queued_max: 100_000,
             queued_bytes_max: 64 << 20,
             block_bytes_max: COMMAND_BYTES_MAX,
+            final_keys: KeyLimits::USED,
             request_commands_max: COMMANDS_MAX,
             shared_run_max: Duration::from_millis(20),
             copied_bytes_max: 64 << 10,
@@ -42,9 +45,9 @@ impl Default for SessionLimits {
 
 impl Session {
     /// The limits on the keys that the commands of a transaction name. Those that it locks have a further
-    /// one.
-    pub(crate) fn key_limits(&self, has_scripts: bool) -> KeyLimits {
-        if has_scripts && self.has_large_transactions() { KeyLimits::USED } else { KeyLimits::PLAIN }
+    /// one. A transaction `may_be_large` if it has scripts, or is the final transaction of a block.
+    pub(crate) fn key_limits(&self, may_be_large: bool) -> KeyLimits {
+        if may_be_large && self.has_large_transactions() { KeyLimits::USED } else { KeyLimits::PLAIN }
     }
 
     /// [`SessionLimits::block_bytes_max`], or less during an upgrade.

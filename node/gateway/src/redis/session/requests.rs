@@ -104,29 +104,17 @@ impl Session {
         Ok(self.record_result(&sent.request, result, now))
     }
 
-    /// Continues a sent request after the failure of its first attempt.
+    /// Continues a sent request after the failure of its first attempt. See [`Session::execute_in_order`] for
+    /// `is_awaited`.
     pub(crate) async fn resume(
         &self,
         SentRequest { request, first }: SentRequest,
         failure: Attempt,
         key: &Key,
         commands: &[Command],
+        is_awaited: Option<&dyn Fn() -> bool>,
     ) -> RequestResult {
-        let result = self.store().resume(request.of(key, commands), &first, failure).await;
-        self.record_result(&request, result, Instant::now())
-    }
-
-    /// Like [`Session::resume`], but asks for the outcome of a write in doubt while `is_awaited` holds.
-    pub(crate) async fn resume_patiently(
-        &self,
-        SentRequest { request, first }: SentRequest,
-        failure: Attempt,
-        key: &Key,
-        commands: &[Command],
-        is_awaited: &dyn Fn() -> bool,
-    ) -> RequestResult {
-        let store = self.store();
-        let result = store.resume_patiently(request.of(key, commands), first, failure, is_awaited).await;
+        let result = self.store().resume(request.of(key, commands), first, failure, is_awaited).await;
         self.record_result(&request, result, Instant::now())
     }
 

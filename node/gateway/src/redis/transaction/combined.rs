@@ -119,6 +119,8 @@ async fn submit(
         parted: plan.give_up().clone(),
         is_move: matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element()),
         is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
+        is_final: plan.is_final,
+        give_way: plan.may_give_way.then(|| session.give_way_signal()).flatten(),
         keyspace: session.keyspace()?,
         limits: session.service.limits.workspace,
         shared_run_max: session.service.limits.shared_run_max,
@@ -181,7 +183,7 @@ async fn submit(
 fn check_named_keys(plan: &Plan<'_>) -> Result<(), TransactionLimit> {
     let commands = plan.items.iter().filter(|item| !item.is_script());
     let keys: BTreeSet<Key> = commands.flat_map(Item::keys).chain(plan.watched.keys().cloned()).collect();
-    plan.session.key_limits(plan.items.iter().any(Item::is_script)).check_all(&keys)
+    plan.session.key_limits(plan.is_final || plan.items.iter().any(Item::is_script)).check_all(&keys)
 }
 
 /// Whether an item is at most one command on one key, or a move between lists.

@@ -179,7 +179,7 @@ impl Block<'_> {
             free_bytes,
             refusal: None,
             has_handed_over_data: false,
-            advances_by_reads: order == WriteOrder::QueuesLast,
+            is_oversized: order == WriteOrder::QueuesLast,
         };
         let mut frames = first.commit(order, &mut progress, self.start_by()).await?;
         for ((action, items), shares) in self.stages.iter().zip(later) {

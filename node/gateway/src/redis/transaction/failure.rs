@@ -30,6 +30,16 @@ impl Failure {
         }
     }
 
+    /// Whether the commands have met a limit of transactions, which their single keys may not meet.
+    pub(super) fn exceeds_transaction(&self) -> bool {
+        match self {
+            Failure::TooLarge(_) | Failure::Refused(Refusal::Writes | Refusal::Keys(_)) => true,
+            // A transaction may write a key's whole value, where a plain request holds only its commands.
+            Failure::Store(error) => error.cause() == Cause::ValueTooLarge,
+            Failure::Refused(_) | Failure::Stopped(_) => false,
+        }
+    }
+
     /// Whether the commands may have had an effect.
     pub(super) fn is_unknown(&self) -> bool {
         matches!(self, Failure::Store(error) if error.is_unknown())

@@ -22,8 +22,8 @@ const BYTES_PER_WEIGHT: usize = 32 << 10;
 /// so progress extends it only in a block that must not stop halfway.
 const WAIT_PER_KEY: Duration = Duration::from_micros(500);
 
-/// Without its client, a pledged block runs its removals only until its deadline has passed by this much. A
-/// later one could undo what the client has since written through another node.
+/// Without its client, a block continues only until its deadline has passed by this much. A later removal
+/// could undo what the client has since written through another node.
 pub(super) const DEPARTURE_GRACE: Duration = Duration::from_secs(5);
 
 /// The weight of a plan with these items, from 1 to [`WEIGHT_MAX`].
@@ -54,18 +54,18 @@ pub(super) struct Deadline<'a> {
     start_by: Instant,
     /// The end of the last stall of the process before the block.
     last_stall: Tick,
-    is_pledged: bool,
+    outlives_client: bool,
 }
 
 impl<'a> Deadline<'a> {
     pub(super) fn new(session: &'a Session, start_by: Instant) -> Deadline<'a> {
         let last_stall = session.store().sockets().detector().last_end();
-        Deadline { session, start_by, last_stall, is_pledged: false }
+        Deadline { session, start_by, last_stall, outlives_client: false }
     }
 
     /// Lets the block continue without its client, as long as it advances.
-    pub(super) fn pledge(&mut self) {
-        self.is_pledged = true;
+    pub(super) fn outlive_client(&mut self) {
+        self.outlives_client = true;
     }
 
     pub(super) fn start_by(&self) -> Instant {
@@ -75,7 +75,7 @@ impl<'a> Deadline<'a> {
     /// Starts the wait again, after a scan, or a plan of a block that has written. Not if the client may have
     /// given up, since its library then sends the block a second time.
     pub(super) fn extend(&mut self) {
-        if self.is_awaited() || (self.is_pledged && Instant::now() < self.start_by + DEPARTURE_GRACE) {
+        if self.is_awaited() || (self.outlives_client && Instant::now() < self.start_by + DEPARTURE_GRACE) {
             self.start_by = self.start_by.max(Instant::now() + self.session.store().config().wait_max);
         }
     }
@@ -83,6 +83,7 @@ impl<'a> Deadline<'a> {
     /// Whether nothing suggests that the client has given up.
     pub(super) fn is_awaited(&self) -> bool {
         let store = self.session.store();
-        !self.session.ending.is_cancelled() && store.sockets().detector().last_end() == self.last_stall
+        let has_left = self.session.ending.is_cancelled() || self.session.must_give_way();
+        !has_left && store.sockets().detector().last_end() == self.last_stall
     }
 }

@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 /// A transaction sends one round of requests for each so many keys, besides its first lock and its commit.
 const KEYS_PER_ROUND: usize = 128;
 /// A block that other transactions keep from its keys starts no further attempt after this time.
-pub(super) const CONTENTION_WAIT_MAX: Duration = Duration::from_secs(30);
+const CONTENTION_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The pause before such an attempt.
 const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
 /// The pause before a further attempt during an outage.

@@ -151,6 +151,11 @@ pub(super) struct Plan<'a> {
     pub may_add_keys: bool,
     /// Whether a linearizable key keeps the verdict of its request, even if that hands over no data.
     pub keeps_verdict: bool,
+    /// Whether it is the final transaction of a block. It then has the key limits of a script, and continues
+    /// without its client for as long as it advances.
+    pub is_final: bool,
+    /// Whether it may end without effect if it is large, its client has left, and another write waits for it.
+    pub may_give_way: bool,
     /// No request starts after this time.
     pub start_by: Instant,
     /// A batch waits for locks, and restarts, for this much longer.
@@ -172,6 +177,8 @@ impl<'a> Plan<'a> {
             reply_bytes_max,
             may_add_keys: true,
             keeps_verdict: true,
+            is_final: false,
+            may_give_way: true,
             start_by,
             lock_wait: LOCK_WAIT,
             overdue_since: None,

@@ -65,6 +65,7 @@ async fn send_guarded(
         abandoned: plan.give_up,
         has_client: Some(&has_client),
         may_keep_reply: keeps_reply,
+        is_patient: plan.give_up.is_some() && !keeps_reply,
         ..Persistence::after(start_by)
     };
     let replies = session.execute_persistently(key.clone(), request, start_by, persistence).await?;

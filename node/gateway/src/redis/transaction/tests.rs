@@ -24,6 +24,7 @@ use crate::redis::session::{RedisService, Session, SessionLimits};
 use crate::store::fake::{self, FakeNode};
 use anser_model::KeyspaceName;
 use anser_model::ring::{Change, ChangeId, Properties, Record};
+use anser_proto::consensus::limits::KeyLimits;
 use anser_resp::{Frame, Protocol};
 use anser_script::Scripts;
 use bytes::{Bytes, BytesMut};
@@ -80,9 +81,12 @@ impl Setup {
     }
 
     /// Like [`Setup::real`] in a linearizable keyspace, where a block that writes over 16 MiB runs per key.
+    /// A final transaction has only the keys of an ordinary one.
     fn with_small_blocks() -> Setup {
-        let real = Setup::real(true);
-        Setup { limits: SessionLimits { block_bytes_max: SMALL_BLOCK_BYTES_MAX, ..real.limits }, ..real }
+        let mut setup = Setup::real(true);
+        setup.limits.block_bytes_max = SMALL_BLOCK_BYTES_MAX;
+        setup.limits.final_keys = KeyLimits::PLAIN;
+        setup
     }
 
     /// The ring record with the tested keyspace.

@@ -7,9 +7,8 @@
 //! The block may be moving jobs, so its removals wait for all the additions that can precede them. So does a
 //! key that both loses and gains data, and whose commands must run together.
 
-use super::plan::{Item, ItemAnswer};
-use anser_model::types::operation::{Command, KeyCommand, ListCommand, Reply, StreamCommand};
-use std::ops::RangeInclusive;
+use super::plan::Item;
+use anser_model::types::operation::{Command, KeyCommand, ListCommand, StreamCommand};
 
 /// Whether the keys of a block wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +22,6 @@ pub(super) enum WriteOrder {
 /// The keys of a block that run at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum WritePhase {
-    /// Strings and hashes that were found absent, and so have lost nothing. No key starts in this phase.
-    NewKeys,
     /// Strings and hashes that lose nothing, and the keys that are only read.
     Data,
     /// Strings and hashes that both lose and gain data.
@@ -43,8 +40,7 @@ pub(super) enum WritePhase {
 }
 
 impl WritePhase {
-    pub(super) const ALL: [WritePhase; 8] = [
-        WritePhase::NewKeys,
+    pub(super) const ALL: [WritePhase; 7] = [
         WritePhase::Data,
         WritePhase::DataRewrites,
         WritePhase::Deletes,
@@ -103,28 +99,20 @@ impl WriteOrder {
         match key.items.iter().map(earliest_phase).max().unwrap_or(WritePhase::Data) {
             WritePhase::Data if key.only_removes() => WritePhase::Deletes,
             _ if key.only_removes() => WritePhase::QueueRemovals,
-            WritePhase::Data if key.has_removal() => WritePhase::DataRewrites,
-            WritePhase::Queues if key.has_removal() => WritePhase::QueueRewrites,
+            WritePhase::Data if key.writes.has_removal => WritePhase::DataRewrites,
+            WritePhase::Queues if key.writes.has_removal => WritePhase::QueueRewrites,
             phase => phase,
         }
     }
+}
 
-    /// The phases from the first that may remove or overwrite data to the last that may add data, if another
-    /// key gains data in them. The block may be moving that data.
-    pub(super) fn exposed_phases<'a>(
-        self,
-        keys: impl Iterator<Item = (KeyItems<'a>, WritePhase)> + Clone,
-    ) -> Option<RangeInclusive<WritePhase>> {
-        if self == WriteOrder::Concurrent {
-            return None;
-        }
-        let keys = keys.enumerate();
-        let destroying = keys.clone().filter(|(_, (key, _))| key.may_remove() || key.writes.has_overwrite);
-        let (destroyer, (_, first)) = destroying.min_by_key(|(_, (_, phase))| *phase)?;
-        let adding = keys.filter(|(position, (key, _))| *position != destroyer && key.may_add());
-        let last = adding.map(|(_, (_, phase))| phase).max()?;
-        (first <= last).then_some(first..=last)
-    }
+/// Whether a key may remove or overwrite data before another key has gained data, if each runs in its phase.
+/// The block may then be moving that data.
+pub(super) fn may_move_data<'a>(keys: impl Iterator<Item = (KeyItems<'a>, WritePhase)> + Clone) -> bool {
+    let mut keys = keys.enumerate();
+    let destroying = keys.clone().filter(|(_, (key, _))| key.may_remove() || key.writes.has_overwrite);
+    let Some((destroyer, (_, first))) = destroying.min_by_key(|(_, (_, phase))| *phase) else { return false };
+    keys.any(|(position, (key, phase))| position != destroyer && key.may_add() && phase >= first)
 }
 
 impl KeyItems<'_> {
@@ -137,30 +125,22 @@ impl KeyItems<'_> {
         self.may_add() && self.items.iter().any(|item| earliest_phase(item) >= WritePhase::Scripts)
     }
 
-    /// Whether a command removes data. A script may do so too.
-    pub(super) fn has_removal(&self) -> bool {
-        self.writes.has_removal
+    /// Whether the items could be those of a bulk load. They write a string or a hash, or set an expiry time.
+    /// They remove nothing, unless they delete the key to write it again.
+    pub(super) fn only_loads(&self) -> bool {
+        let is_delete = |item: &Item| matches!(item, Item::Command(_, Command::Key(KeyCommand::Delete)));
+        let only_replaces =
+            self.may_add() && self.items.iter().filter(|item| is_removal(item)).all(is_delete);
+        !self.may_push() && (!self.writes.has_removal || only_replaces)
     }
 
     pub(super) fn only_adds(&self) -> bool {
         self.may_add() && !self.may_remove()
     }
 
-    /// Whether the items have removed data, given their answers. A script's answer does not show that, so any
-    /// writing script counts.
-    pub(super) fn has_removed(&self, answers: &[ItemAnswer]) -> bool {
-        self.items.iter().zip(answers).any(|(item, answer)| match answer {
-            ItemAnswer::Reply(reply) => {
-                let may_remove = is_removal(item) || (self.only_removes() && item.may_write());
-                may_remove && !has_found_nothing(reply)
-            }
-            ItemAnswer::Frame(_) => item.is_script() && item.may_write(),
-        })
-    }
-
     fn may_remove(&self) -> bool {
         let has_script = self.items.iter().any(|item| item.is_script() && item.may_write());
-        self.has_removal() || self.only_removes() || has_script
+        self.writes.has_removal || self.only_removes() || has_script
     }
 
     /// A key that only gets an expiry time counts too, since that time may be near.
@@ -186,17 +166,6 @@ fn may_overwrite(item: &Item) -> bool {
         Item::Command(_, Command::List(command)) => matches!(command, ListCommand::Set { .. }),
         Item::Command(_, command) => !command.is_on_queue(),
         Item::Reply(_) | Item::Step(_) | Item::Script(_) => false,
-    }
-}
-
-/// Whether the reply of a removal shows that it has had no effect.
-fn has_found_nothing(reply: &Reply) -> bool {
-    match reply {
-        Reply::Deleted { existed } => !existed,
-        Reply::Items(items) => items.is_empty(),
-        Reply::Scored(members) => members.is_empty(),
-        Reply::Integer(0) | Reply::Nil | Reply::Rejected(_) => true,
-        _ => false,
     }
 }
 

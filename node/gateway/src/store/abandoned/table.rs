@@ -1,10 +1,12 @@
 //! The targets of a node's abandoned writes, in the order in which their clients have left.
 
 use super::write_set::{TargetWrites, WriteKind, WriteSet, WriteTarget};
+use anser_model::Key;
 use foldhash::HashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use tokio_util::sync::CancellationToken;
 
 /// The most keys of later writes that are remembered. Beyond it, every key counts as written.
@@ -31,6 +33,23 @@ struct Entry {
     /// The targets that it holds, or has released.
     targets: Vec<WriteTarget>,
     is_open: bool,
+    /// The keys for which later writes have waited while it was large. Each appears once.
+    awaited: Vec<Key>,
+    give_way: GiveWaySignal,
+}
+
+/// Asks a large call whose client has left to end, if it has destroyed nothing. Clones share their state.
+#[derive(Clone, Default)]
+pub(crate) struct GiveWaySignal(Arc<AtomicBool>);
+
+impl GiveWaySignal {
+    pub(crate) fn is_raised(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn set(&self, is_raised: bool) {
+        self.0.store(is_raised, Ordering::Relaxed);
+    }
 }
 
 /// The unfinished writes of one entry to one target. Dropping it wakes the writes that wait for them.
@@ -38,6 +57,8 @@ struct Hold {
     writes: TargetWrites,
     /// Created for the first write that waits.
     released: OnceLock<CancellationToken>,
+    /// Whether its key is among the entry's awaited ones.
+    is_awaited: bool,
 }
 
 impl Hold {
@@ -68,14 +89,15 @@ impl EntryTable {
         self.next_number
     }
 
-    pub(super) fn add(&mut self, writes: &WriteSet) -> u64 {
+    pub(super) fn add(&mut self, writes: &WriteSet, give_way: GiveWaySignal) -> u64 {
         let number = self.next_number;
         self.next_number += 1;
         self.open_entries += usize::from(writes.is_open);
         if writes.is_large() {
             self.large.insert(number);
         }
-        self.entries.insert(number, Entry { targets: Vec::new(), is_open: writes.is_open });
+        let entry = Entry { targets: Vec::new(), is_open: writes.is_open, awaited: Vec::new(), give_way };
+        self.entries.insert(number, entry);
         self.extend(number, writes);
         number
     }
@@ -88,7 +110,7 @@ impl EntryTable {
             if let Some(hold) = holds.get_mut(&number) {
                 hold.writes.merge(writes);
             } else {
-                holds.insert(number, Hold { writes, released: OnceLock::new() });
+                holds.insert(number, Hold { writes, released: OnceLock::new(), is_awaited: false });
                 entry.targets.push(target.clone());
             }
         }
@@ -123,7 +145,9 @@ impl EntryTable {
     }
 
     pub(super) fn remove(&mut self, number: u64) {
-        let Some(Entry { targets, is_open }) = self.entries.remove(&number) else { return };
+        let Some(Entry { targets, is_open, give_way, .. }) = self.entries.remove(&number) else { return };
+        // A client that still reads keeps its connection, and may have further calls.
+        give_way.set(false);
         for target in &targets {
             self.release(number, target);
         }
@@ -151,14 +175,37 @@ impl EntryTable {
         None
     }
 
-    /// The release of a large entry's hold before `position` for which some writes must wait.
-    pub(super) fn large_before(&self, writes: &WriteSet, position: u64) -> Option<CancellationToken> {
-        let hold = self.large.range(..position).find_map(|number| {
-            writes.unfinished().find_map(|(target, later)| {
-                self.hold(*number, target).filter(|hold| self.delays(*number, hold, later.kind))
-            })
-        });
-        hold.map(Hold::released)
+    /// Returns the release of a large entry's hold before `position` for which some writes must wait, and
+    /// tells that entry. If the writes are urgent, it asks the entry to give way.
+    pub(super) fn await_large(
+        &mut self,
+        writes: &WriteSet,
+        position: u64,
+        is_urgent: bool,
+    ) -> Option<CancellationToken> {
+        let (number, target) = self.large.range(..position).find_map(|number| {
+            let (target, _) = writes.unfinished().find(|(target, later)| {
+                self.hold(*number, target).is_some_and(|hold| self.delays(*number, hold, later.kind))
+            })?;
+            Some((*number, target))
+        })?;
+        let entry = self.entries.get_mut(&number)?;
+        let hold = self.holds.get_mut(target)?.get_mut(&number)?;
+        if let WriteTarget::Key(_, key) = target
+            && !hold.is_awaited
+        {
+            hold.is_awaited = true;
+            entry.awaited.push(key.clone());
+        }
+        if is_urgent {
+            entry.give_way.set(true);
+        }
+        Some(hold.released())
+    }
+
+    pub(super) fn awaited_keys(&self, number: u64, skipped: usize) -> Vec<Key> {
+        let awaited = self.entries.get(&number).and_then(|entry| entry.awaited.get(skipped..));
+        awaited.unwrap_or_default().to_vec()
     }
 
     fn hold(&self, number: u64, target: &WriteTarget) -> Option<&Hold> {
@@ -214,7 +261,7 @@ impl EntryTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use anser_model::{Key, KeyspaceId};
+    use anser_model::KeyspaceId;
 
     fn target(number: usize) -> WriteTarget {
         WriteTarget::Key(KeyspaceId(1), Key::new(number.to_string()).unwrap())
@@ -230,7 +277,7 @@ mod tests {
     fn add_script(table: &mut EntryTable) -> u64 {
         let mut writes = write(0);
         writes.is_open = true;
-        table.add(&writes)
+        table.add(&writes, GiveWaySignal::default())
     }
 
     #[test]

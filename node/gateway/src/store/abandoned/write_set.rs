@@ -152,7 +152,7 @@ impl WriteSet {
     }
 
     /// The finished writes count too, since the last key of a large block may have most of its work.
-    pub(super) fn is_large(&self) -> bool {
+    pub(crate) fn is_large(&self) -> bool {
         self.is_oversized || self.targets.len() > SMALL_KEYS_MAX || self.payload_bytes > SMALL_BYTES_MAX
     }
 }

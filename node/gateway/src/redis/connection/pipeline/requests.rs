@@ -74,7 +74,8 @@ impl Pipeline {
         }
         let session = self.session.clone();
         self.tasks.push(async move {
-            let result = session.execute_in_order(group.key.clone(), group.commands.clone(), start_by).await;
+            let result =
+                session.execute_in_order(group.key.clone(), group.commands.clone(), start_by, None).await;
             Finished::Request { group, result }
         });
     }
@@ -104,7 +105,7 @@ impl Pipeline {
             }
             let session = self.session.clone();
             self.tasks.push(async move {
-                let result = session.resume(sent, *failure, &group.key, &group.commands).await;
+                let result = session.resume(sent, *failure, &group.key, &group.commands, None).await;
                 Finished::Request { group, result }
             });
         }
@@ -124,7 +125,8 @@ impl Pipeline {
         self.tasks.push(async move {
             let is_awaited = || part.write.is_awaited(&session);
             let commands = group.commands.clone();
-            let result = session.execute_patiently(group.key.clone(), commands, start_by, &is_awaited).await;
+            let result =
+                session.execute_in_order(group.key.clone(), commands, start_by, Some(&is_awaited)).await;
             part.finish(&session, group, result).await
         });
     }
@@ -134,8 +136,7 @@ impl Pipeline {
         let session = self.session.clone();
         self.tasks.push(async move {
             let is_awaited = || part.write.is_awaited(&session);
-            let result =
-                session.resume_patiently(sent, failure, &group.key, &group.commands, &is_awaited).await;
+            let result = session.resume(sent, failure, &group.key, &group.commands, Some(&is_awaited)).await;
             part.finish(&session, group, result).await
         });
     }

@@ -20,17 +20,19 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use tokio::time::Instant;
 
-/// A block stops looking for absent keys once it has found so many that exist. Each has cost it a round.
-const EXISTING_KEYS_MAX: usize = WEIGHT_MAX;
-
 /// The terms on which the plans of a phase commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Terms {
     Plain,
-    /// A plan whose key exists has no effect, and gets no answers.
-    IfAbsent,
+    /// A plan whose key exists has no effect, and gets no answers. No plan starts after `stored_max` of
+    /// those.
+    IfAbsent {
+        stored_max: usize,
+    },
     /// See [`pledge`].
-    Pledged,
+    Pledged {
+        keeps_verdicts: bool,
+    },
 }
 
 /// One run of a share's plan.
@@ -60,13 +62,20 @@ impl Shares<'_> {
         let mut running = FuturesUnordered::new();
         let mut free_weight = WEIGHT_MAX;
         let mut is_full = false;
-        let mut existing_keys = 0;
-        let is_pledged = terms == Terms::Pledged;
+        let mut stored_keys = 0;
+        let mut advanced_keys = 0;
+        let is_pledged = matches!(terms, Terms::Pledged { .. });
+        let may_give_way = progress.is_oversized && !is_pledged;
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         // A checked addition has its own room.
         let has_room = |share: &Share| is_pledged && share.key_items().may_add();
         loop {
-            let starting = if progress.parts.has_failed() || existing_keys >= EXISTING_KEYS_MAX {
+            if may_give_way && !waiting.is_empty() && self.session.must_give_way() {
+                progress.record_failure(StoreError::WaitedTooLong.into(), FailureKind::Fatal);
+            }
+            self.advance_awaited_keys(&mut waiting, &mut advanced_keys);
+            let ends_search = matches!(terms, Terms::IfAbsent { stored_max } if stored_keys >= stored_max);
+            let starting = if progress.parts.has_failed() || ends_search {
                 Vec::new()
             } else {
                 take_next(&mut waiting, &mut postponed, free_weight, |share| !is_full || has_room(share))
@@ -89,8 +98,8 @@ impl Shares<'_> {
             free_weight += share.weight;
             progress.free_bytes += attempt.room_bytes;
             match attempt.result {
-                Ok(Verdict::WatchFailed) if terms == Terms::IfAbsent => {
-                    existing_keys += 1;
+                Ok(Verdict::WatchFailed) if matches!(terms, Terms::IfAbsent { .. }) => {
+                    stored_keys += 1;
                     deadline.extend();
                 }
                 // The watched key is the only key of its block, so nothing has been written.
@@ -101,7 +110,7 @@ impl Shares<'_> {
                     if let Some(key) = &share.key {
                         self.session.finish_writes(key);
                     }
-                    if progress.advances_by_reads || progress.parts.has_written() {
+                    if progress.is_oversized || progress.parts.has_written() {
                         deadline.extend();
                     }
                     *place = Some(Ok(answers.into_iter()));
@@ -128,6 +137,18 @@ impl Shares<'_> {
         Ok(if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
+    /// Moves the keys to the front for which later writes wait, if the client has left. `advanced_keys` is
+    /// the number of those that earlier calls have seen.
+    fn advance_awaited_keys(&self, waiting: &mut VecDeque<Pending<'_>>, advanced_keys: &mut usize) {
+        for key in self.session.awaited_keys(*advanced_keys) {
+            *advanced_keys += 1;
+            let position = waiting.iter().position(|(share, _)| share.key.as_ref() == Some(&key));
+            if let Some(pending) = position.and_then(|position| waiting.remove(position)) {
+                waiting.push_front(pending);
+            }
+        }
+    }
+
     async fn commit_share(
         &self,
         share: &Share,
@@ -136,9 +157,9 @@ impl Shares<'_> {
         start_by: Instant,
     ) -> Result<Verdict, Failure> {
         let room_bytes = lent_bytes + share.reserved_bytes();
-        let is_pledged = terms == Terms::Pledged;
+        let is_pledged = matches!(terms, Terms::Pledged { .. });
         let watched = match &share.key {
-            Some(key) if terms == Terms::IfAbsent => Watched::from([(key.clone(), None)]),
+            Some(key) if matches!(terms, Terms::IfAbsent { .. }) => Watched::from([(key.clone(), None)]),
             Some(_) => self.watched.clone(),
             // The share of the scripts without a key must not see the writes of the watched key's share.
             None => Watched::new(),
@@ -148,7 +169,8 @@ impl Shares<'_> {
             reply_bytes_max: room_bytes,
             // Any other key may belong to a share that runs at the same time.
             may_add_keys: false,
-            keeps_verdict: self.shares.len() == 1 || is_pledged,
+            keeps_verdict: self.shares.len() == 1 || terms == Terms::Pledged { keeps_verdicts: true },
+            may_give_way: false,
             ..Plan::new(self.session, &share.items, start_by)
         };
         let key = share.key.as_ref();
@@ -170,10 +192,9 @@ impl Shares<'_> {
 
 /// What the failure of a share's plan means for its block.
 fn kind_of(failure: &Failure, share: &Share, is_pledged: bool) -> FailureKind {
-    // No addition depends on a key that is only read.
-    if failure.is_refusal() || (is_pledged && !share.may_write()) {
+    if failure.is_refusal() {
         FailureKind::Refusal
-    } else if is_pledged && PlanRole::of(share.key_items()).is_dispensable() {
+    } else if is_pledged && !share.key_items().may_add() {
         // The pushes must follow the removals that have run, and depend on no other.
         FailureKind::Tolerated
     } else {

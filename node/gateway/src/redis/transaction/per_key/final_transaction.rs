@@ -1,43 +1,47 @@
-//! Commits the removals and the pushes of a large block as one transaction.
+//! Commits the removals, overwrites and pushes of a large block as one transaction.
 //!
 //! Per key, no order of those is safe. A removal that follows a push can erase what a worker has written
-//! since it took the job. A removal that precedes a push loses the job if the node fails in between. Most
-//! large blocks owe their size to their jobs and have few queues, so this part fits a transaction.
+//! since it took the job. A removal or an overwrite that precedes a push loses the job if the node fails in
+//! between.
 
-use super::Pending;
 use super::pledge::{self, PlanRole};
 use super::progress::Progress;
+use super::{Pending, Share};
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction::failure::Failure;
+use crate::redis::transaction::pace::{self, Deadline};
+use crate::redis::transaction::patience;
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
-use crate::redis::transaction::{pace, patience};
+use crate::store::StoreError;
+use anser_model::Key;
 use anser_proto::consensus::limits::KeyLimits;
 use tokio::time::Instant;
 
-/// A lock replicates its key's value. With many more keys, the transaction could hold a busy queue for so
-/// long that its workers abort every attempt.
-const KEYS_MAX: usize = 512;
-
-/// Whether nothing that is known before a request rules out a transaction of these shares. Scripts do, since
-/// a transaction evaluates all of them several times within its timeout.
-pub(super) fn may_fit(session: &Session, shares: &[Pending<'_>]) -> bool {
-    let keys = shares.iter().filter_map(|(share, _)| share.key.as_ref());
-    !items(shares).any(Item::is_script)
-        && shares.len() <= KEYS_MAX
-        && KeyLimits::PLAIN.check_all(keys).is_ok()
-        && written_bytes(shares) <= session.block_bytes_max()
+/// Whether the keys of a block allow an ordinary transaction. Its data has then ruled that out.
+pub(super) fn is_ordinary(shares: &[Share]) -> bool {
+    KeyLimits::PLAIN.check_all(keys(shares.iter())).is_ok()
 }
 
-fn items<'a>(shares: &'a [Pending<'_>]) -> impl Iterator<Item = &'a Item> {
-    shares.iter().flat_map(|(share, _)| &share.items)
+/// Whether nothing that is known before a request rules out a transaction of these shares. A removal needs no
+/// lock if its key is absent.
+pub(super) fn may_fit<'a>(session: &Session, shares: impl Iterator<Item = &'a Share> + Clone) -> bool {
+    let adding = shares.clone().filter(|share| share.key_items().may_add());
+    let limits = [session.key_limits(true), session.service.limits.final_keys];
+    limits.iter().all(|limits| limits.check_all(keys(shares.clone())).is_ok())
+        && KeyLimits::SCRIPT.check_all(keys(adding)).is_ok()
+        && written_bytes(shares.flat_map(|share| &share.items)) <= session.block_bytes_max()
 }
 
-fn written_bytes(shares: &[Pending<'_>]) -> usize {
+fn keys<'a>(shares: impl Iterator<Item = &'a Share>) -> impl Iterator<Item = &'a Key> {
+    shares.filter_map(|share| share.key.as_ref())
+}
+
+fn written_bytes<'a>(items: impl Iterator<Item = &'a Item>) -> usize {
     let bytes = |item: &Item| match item {
         Item::Command(_, command) => command.payload_bytes(),
         Item::Reply(_) | Item::Step(_) | Item::Script(_) => 0,
     };
-    items(shares).map(bytes).sum()
+    items.map(bytes).sum()
 }
 
 /// Gives all shares their answers, or none. `is_pledged` tells whether an earlier phase may have destroyed
@@ -46,19 +50,24 @@ pub(super) async fn commit(
     session: &Session,
     shares: &mut [Pending<'_>],
     progress: &mut Progress,
-    start_by: Instant,
+    deadline: &Deadline<'_>,
     is_pledged: bool,
 ) -> Result<(), Failure> {
-    // The deadline of a block with many keys may be far off, and the first attempt commits even without its
-    // client. Its removals could then undo a later write through another node.
-    let wait = session.store().config().wait_max + pace::allowance(shares.len(), written_bytes(shares));
-    let start_by = start_by.min(Instant::now() + wait);
+    let now = Instant::now();
+    if now >= deadline.start_by() {
+        return Err(StoreError::WaitedTooLong.into());
+    }
     // No item uses two keys, so only the order within each share matters.
-    let items = Vec::from_iter(items(shares).cloned());
+    let items = Vec::from_iter(shares.iter().flat_map(|(share, _)| &share.items).cloned());
+    // Not the block's deadline, which may be far off, or too near for so many keys.
+    let allowance = pace::allowance(shares.len(), written_bytes(items.iter()));
+    let start_by = now + session.store().config().wait_max + allowance;
     let reserved_bytes: usize = shares.iter().map(|(share, _)| share.reserved_bytes()).sum();
     let mut plan = Plan {
         reply_bytes_max: progress.free_bytes + reserved_bytes,
         may_add_keys: false,
+        is_final: true,
+        may_give_way: !is_pledged,
         ..Plan::new(session, &items, start_by)
     };
     patience::allow_for_backpressure(&mut plan)?;

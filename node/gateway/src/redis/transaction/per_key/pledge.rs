@@ -1,12 +1,11 @@
-//! The additions that a block must complete once it has removed or overwritten data in another key.
+//! The additions that a block must complete once it has removed or overwritten data per key.
 //!
-//! Such a block may be moving jobs, and has then destroyed their only stored copy. Its phases are *pledged*
-//! from the first that may destroy data to the last that may add data. Once one of them may have removed
-//! data, the keys that only gain data run even after the refusal of another key.
+//! A block that may move data is *pledged* if its final transaction would be too large, or if it is a bulk
+//! load of stored keys. It may then destroy the only stored copy of data that its remaining keys add.
 //!
-//! Invariant (I-333): the first pledged phase starts only after the remaining additions have passed their
-//! [`check`]. From then on, no outage, full disk or full queue ends them while its client is known to be
-//! connected. A client's departure alone does not end them either, since it may only have timed out.
+//! Invariant (I-360): a pledge starts only after the block's pushes have passed their [`check`]. From then
+//! on, no outage, full disk or full queue ends an addition while its client is known to be connected. A
+//! client's departure alone does not end it either, since the client may only have timed out.
 
 mod check;
 
@@ -15,7 +14,6 @@ use crate::redis::session::Session;
 use crate::redis::transaction::commit;
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::DEPARTURE_GRACE;
-use crate::redis::transaction::patience::CONTENTION_WAIT_MAX;
 use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use crate::redis::transaction::write_order::KeyItems;
 use crate::store::{BULK_TIMEOUT, StoreError};
@@ -47,35 +45,27 @@ pub(super) enum PlanRole {
     Overwrite,
     /// It adds no data.
     Removal,
-    /// It removes elements from a queue, and adds others.
-    Replacement,
     /// It adds elements to a queue, or is a script that may do so.
     Push,
-    /// It has all removals and pushes of its block. If it fails without effect, the pushes still run.
+    /// It has all remaining keys of its block. If it fails without effect, the additions still run.
     FinalTransaction,
 }
 
 impl PlanRole {
     /// The role of a key in a pledged phase.
     pub(super) fn of(key: KeyItems<'_>) -> PlanRole {
-        match (key.may_add(), key.may_push(), key.has_removal()) {
-            (false, ..) => PlanRole::Removal,
-            (true, false, _) => PlanRole::Overwrite,
-            // The script may write a job, and not its ID.
-            (true, true, true) if key.items.iter().any(Item::is_script) => PlanRole::Overwrite,
-            (true, true, true) => PlanRole::Replacement,
-            (true, true, false) => PlanRole::Push,
+        if key.may_push() {
+            PlanRole::Push
+        } else if key.may_add() {
+            PlanRole::Overwrite
+        } else {
+            PlanRole::Removal
         }
-    }
-
-    /// Whether the pushes run although the plan has failed.
-    pub(super) fn is_dispensable(self) -> bool {
-        matches!(self, PlanRole::Removal | PlanRole::Replacement)
     }
 
     /// Whether the plan is the block's only attempt to add some data.
     fn is_only_addition(self) -> bool {
-        matches!(self, PlanRole::Overwrite | PlanRole::Replacement | PlanRole::Push)
+        matches!(self, PlanRole::Overwrite | PlanRole::Push)
     }
 
     /// The time at which a plan gives up whose client has just left.
@@ -86,7 +76,7 @@ impl PlanRole {
                 start_by.min(Instant::now() + session.store().config().wait_max) + DEPARTURE_GRACE
             }
             // A late write risks only a repeated job, whereas a missing one loses the jobs that were moved.
-            PlanRole::Overwrite | PlanRole::Replacement | PlanRole::Push | PlanRole::FinalTransaction => {
+            PlanRole::Overwrite | PlanRole::Push | PlanRole::FinalTransaction => {
                 Instant::now() + ADDITION_GRACE
             }
         }
@@ -104,8 +94,8 @@ pub(super) async fn fulfil(
     if role.is_only_addition() {
         plan.start_by = start_by.max(Instant::now() + session.store().config().wait_max);
     }
-    // Each commit leaves a confirmation. A full queue of them would discard those of other clients' pops.
-    if session.store().are_confirmations_backlogged() {
+    // A kept verdict needs a confirmation. A full queue of those would discard those of others' pops.
+    if plan.keeps_verdict && session.store().are_confirmations_backlogged() {
         sleep(RETRY_PAUSE).await;
     }
     let give_up = CancellationToken::new();
@@ -136,19 +126,12 @@ async fn repeat(mut plan: Plan<'_>, key: Option<&Key>, role: PlanRole) -> Result
     let began = Instant::now();
     let mut wait = session.store().config().wait_max;
     let pause = if role == PlanRole::FinalTransaction { TRANSACTION_PAUSE } else { RETRY_PAUSE };
-    // The time that counts against the limits of `may_pass`.
-    let mut waited = Duration::ZERO;
     loop {
-        let attempted = Instant::now();
         let failure = match commit::on_key(&plan, key).await {
-            Err(failure) if may_pass(session, role, &failure, waited + attempted.elapsed()) => failure,
+            Err(failure) if may_pass(session, role, &failure, began.elapsed()) => failure,
             result => return result,
         };
         plan.give_up().run_until_cancelled(sleep(pause)).await;
-        // An outage is no reason to divide a transaction.
-        if role != PlanRole::FinalTransaction || failure.is_contention() {
-            waited += attempted.elapsed();
-        }
         let may_have_left = session.is_end_hidden.get() && began.elapsed() >= HIDDEN_END_WAIT_MAX;
         if plan.give_up().is_cancelled() || may_have_left {
             return Err(failure);
@@ -194,7 +177,6 @@ fn may_pass(session: &Session, role: PlanRole, failure: &Failure, waited: Durati
         // A repeated transaction no longer commits then. Its removals could undo what the client has since
         // written through another node.
         _ if role == PlanRole::FinalTransaction && session.ending.is_cancelled() => false,
-        _ if role == PlanRole::FinalTransaction && failure.is_contention() => waited < CONTENTION_WAIT_MAX,
         Failure::Store(error) if error.cause() == Cause::DiskFull => waits_for_room,
         // The collection has grown since its check. Its flush may shrink it again, or a queue's consumers.
         Failure::Refused(Refusal::Rejected(Rejection::PagedTooLarge)) => {

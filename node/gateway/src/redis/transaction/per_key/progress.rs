@@ -22,8 +22,8 @@ pub(in crate::redis::transaction) struct Progress {
     pub refusal: Option<StoreError>,
     /// Whether the client needs the single replies even if another key fails.
     pub has_handed_over_data: bool,
-    /// Whether a read extends the deadline before any write has. The block's writes may wait for its reads.
-    pub advances_by_reads: bool,
+    /// Whether the block is too large for a transaction. Its writes may then wait for its reads.
+    pub is_oversized: bool,
 }
 
 /// What the failure of a plan means for its block.

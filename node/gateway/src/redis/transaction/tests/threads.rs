@@ -10,6 +10,7 @@ use crate::store::fake;
 use anser_model::KeyspaceId;
 use anser_model::types::operation::{Rejection, Reply, TransactionCommand};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
+use anser_proto::consensus::limits::KeyLimits;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::rc::Rc;
@@ -40,8 +41,18 @@ pub(super) fn run_with_faults(
     run_with_service(fault, async |clients, service| test(clients, &service.blocked).await);
 }
 
-/// Like [`run_with_faults`], but passes the service of the first connection.
+/// Like [`run_with_faults`], but passes the service of the first connection. A final transaction has only the
+/// keys of an ordinary one, so that few keys exceed it.
 pub(super) fn run_with_service(
+    fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
+    test: impl AsyncFnOnce([Client<'_>; 4], &RedisService),
+) {
+    run_with_final_keys(KeyLimits::PLAIN, fault, test);
+}
+
+/// Like [`run_with_service`], with these limits on the keys of a final transaction.
+pub(super) fn run_with_final_keys(
+    final_keys: KeyLimits,
     mut fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
     test: impl AsyncFnOnce([Client<'_>; 4], &RedisService),
 ) {
@@ -68,6 +79,7 @@ pub(super) fn run_with_service(
         let services = [store.clone(), fake.second_store()].map(|store| {
             let mut service = shared.clone().with_store(store);
             service.limits.block_bytes_max = SMALL_BLOCK_BYTES_MAX;
+            service.limits.final_keys = final_keys;
             Rc::new(service)
         });
         let clients = [0, 1, 0, 1].map(|thread| {

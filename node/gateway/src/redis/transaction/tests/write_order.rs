@@ -2,6 +2,7 @@
 
 mod departures;
 mod final_transaction;
+mod full_size;
 mod pledges;
 mod rounds;
 mod workers;
@@ -27,7 +28,7 @@ fn large_block(last: Request) -> Vec<Request> {
     QUEUEING.map(request).into_iter().chain(jobs).chain([last]).collect()
 }
 
-/// Deletes of keys that are too long for a transaction, so that every delete of their block commits alone.
+/// Deletes of keys that are too long for a lowered final transaction, so that every delete of their block commits alone.
 fn padding() -> impl Iterator<Item = Request> {
     (0..=KEY_BYTES_MAX / PADDING_KEY_BYTES)
         .map(|number| request(&format!("DEL {number:0PADDING_KEY_BYTES$}")))
@@ -77,11 +78,9 @@ fn written_keys(client: &Client<'_>) -> Vec<String> {
 #[test]
 fn large_block_writes_its_queues_last() {
     Setup::with_small_blocks().run(async |client| {
-        let mut block = large_block(request("HSET c state queued"));
-        block.insert(0, eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
-        let reply = client.exec(block).await;
+        let reply = client.exec(large_block(request("HSET c state queued"))).await;
         assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)), "{reply:?}");
-        assert_eq!(written_keys(client), ["a", "b", "c", "scripted", "list", "set", "sorted", "stream"]);
+        assert_eq!(written_keys(client), ["a", "b", "c", "list", "set", "sorted", "stream"]);
     });
 }
 
@@ -91,9 +90,9 @@ fn removals_without_a_final_transaction_precede_the_pushes() {
         let mut block = large_block(eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
         block.splice(..0, ["LTRIM started 1 -1", "DEL result"].map(request));
         block.extend(["DEL lease", "ZREM scheduled a", "EXPIRE job 60"].map(request));
-        client.exec(block).await;
+        client.exec(block.into_iter().chain(large_pushes())).await;
         let removals = ["result", "lease", "job", "started", "scheduled"];
-        let queues = ["scripted", "list", "set", "sorted", "stream"];
+        let queues = ["scripted", "list", "set", "sorted", "stream", "one", "two"];
         assert_eq!(written_keys(client), [&["a", "b"][..], &removals, &queues].concat());
     });
 }
@@ -147,7 +146,6 @@ fn large_block_that_moves_jobs_removes_none_after_a_refused_push() {
         (execute.key.as_bytes() == "list").then_some(Fault::Refusal(Failure::DiskFull))
     };
     for removal in ["DEL source", "LTRIM source 1 -1", "LPOP source", "EXPIRE source 0"] {
-        // A script rules out a final transaction.
         let script = eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted");
         for last in [request("PING"), script] {
             run_with_faults(fault, async |[mut client, ..], _| {
@@ -380,21 +378,6 @@ fn refuse_late(execute: &ExecuteRequest) -> Option<Fault> {
 }
 
 #[test]
-fn removal_that_finds_nothing_owes_no_push() {
-    run_with_faults(refuse_late, async |[mut client, ..], _| {
-        client.run("HSET job state new").await;
-        client.run("SET refused x").await;
-        let fresh = ["HSET job state queued", "HDEL job result"];
-        let refused = ["DEL refused", "SET refused y"];
-        let mut block = large_block(request("HSET c state queued"));
-        block.splice(..0, fresh.into_iter().chain(refused).map(request));
-        client.exec(block).await;
-        assert_eq!(client.run("HGET job state").await, Frame::bulk("queued"));
-        assert_eq!(client.run(COUNT_QUEUES).await, Frame::Integer(0));
-    });
-}
-
-#[test]
 fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_refused() {
     run_with_faults(refuse_late, async |[mut client, ..], _| {
         client.run("HSET source job payload").await;
@@ -404,6 +387,7 @@ fn pushes_follow_a_removal_although_another_key_that_loses_and_gains_data_is_ref
         let refused = ["DEL refused", "SET refused y"];
         let mut block = large_block(request("LPOP later"));
         block.splice(..0, moving.into_iter().chain(refused).map(request));
+        block.extend(padding());
         let Frame::Array(replies) = client.exec(block).await else { panic!("it has no single replies") };
         assert!(replies[0] == Frame::Integer(1) && replies[3].is_error(), "{:?}", &replies[..4]);
         assert_eq!(client.run("LLEN list").await, Frame::Integer(1));

@@ -1,7 +1,7 @@
-//! Finds the failure that a block's remaining additions would meet, before the block destroys data.
+//! Finds the failure that a block's pushes and scripts would meet, before the block destroys data per key.
 //!
-//! Each addition is sent to its key as a [trial](request::try_out). Keys share their replicas, so the
-//! additions that can meet no limit are only sampled. For a hash, a read shows that at a third of the cost.
+//! Each is sent to its key as a [trial](request::try_out). Strings and hashes need none, since they precede
+//! the removals.
 //!
 //! Invariant: no value changes.
 
@@ -10,17 +10,13 @@ use crate::redis::session::Session;
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
 use crate::redis::transaction::per_key::{Share, Shares};
-use crate::redis::transaction::plan::{Evaluation, Item, ItemAnswer, Plan};
-use crate::redis::transaction::write_order::WritePhase;
+use crate::redis::transaction::plan::{Evaluation, ItemAnswer, Plan};
 use crate::redis::transaction::{combined, commit, request};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
 use anser_evaluator::Refusal;
 use anser_model::Key;
-use anser_model::types::operation::{
-    Command, KeyCommand, ListCommand, MapCommand, PieceCommand, Rejection, Reply, ReplySize, SetCommand,
-    SortedSetCommand, StringCommand,
-};
+use anser_model::types::operation::{Command, Rejection, ReplySize};
 use anser_proto::consensus::limits::TransactionLimit;
 use anser_proto::drivers::transaction::fitting;
 use futures_util::future::join_all;
@@ -29,35 +25,24 @@ use tokio::time::{Instant, sleep};
 
 /// The most repetitions of one step of a check. Each has twice the pause and the time of the one before.
 const REPETITIONS_MAX: u32 = 4;
-/// So many commands and elements fit one request.
-const HARMLESS_WRITES_MAX: usize = 128;
-/// So much data is far below the limit on an element.
-const HARMLESS_BYTES_MAX: usize = 256 << 10;
 
 impl Shares<'_> {
-    /// Checks the additions from the phase `first` on, and sets aside the room for their replies.
-    pub(in crate::redis::transaction::per_key) async fn check_additions(
+    /// Checks those of the shares that may push, and sets aside the room for their replies.
+    pub(in crate::redis::transaction::per_key) async fn check_pushes(
         &self,
-        phases: &[WritePhase],
-        first: WritePhase,
+        shares: Vec<&Share>,
         free_bytes: &mut usize,
         deadline: &mut Deadline<'_>,
     ) -> Result<(), Failure> {
-        let remaining = self.shares.iter().zip(phases).filter(|(_, phase)| **phase >= first);
-        let adding = remaining.map(|(share, _)| share).filter(|share| share.key_items().may_add());
+        let pushing = shares.into_iter().filter(|share| share.key_items().may_push());
         let mut waiting: VecDeque<_> =
-            adding.filter_map(|share| Some((share.key.as_ref()?, share))).collect();
+            pushing.filter_map(|share| Some((share.key.as_ref()?, share))).collect();
         let mut slice = TimeSlice::start();
-        let mut is_first_wave = true;
-        while !waiting.is_empty() {
+        while !waiting.is_empty() && !self.session.must_give_way() {
             slice.yield_if_spent().await;
             let wave = take_wave(&mut waiting);
             let start_by = deadline.start_by();
-            let is_sample = std::mem::take(&mut is_first_wave);
-            let checks = wave.iter().map(async |(key, share)| {
-                let needs_trial = is_sample || may_meet_limit(self.session, key, share, start_by).await;
-                if needs_trial { check(self.session, key, share, start_by).await } else { Ok(0) }
-            });
+            let checks = wave.iter().map(|(key, share)| check(self.session, key, share, start_by));
             for ((_, share), reply_bytes) in wave.iter().zip(join_all(checks).await) {
                 // Otherwise the replies of the removals could leave this share no room.
                 let further_bytes = reply_bytes?.saturating_sub(share.reserved_bytes());
@@ -67,69 +52,14 @@ impl Shares<'_> {
             }
             deadline.extend();
         }
+        if !waiting.is_empty() || self.session.must_give_way() {
+            return Err(StoreError::WaitedTooLong.into());
+        }
         // A stopping node may not have the time to finish.
         if self.session.service.clients.is_stopping() {
             return Err(StoreError::NotReady.into());
         }
         Ok(())
-    }
-}
-
-/// The circumstances in which the writes of a share can meet a limit.
-enum Risk {
-    /// They are small, and of the usual kinds. They delete a collection before they add to it.
-    None,
-    /// Likewise, but they add to a stored hash. A large one may be full, or have large elements.
-    LargeHash,
-    Any,
-}
-
-async fn may_meet_limit(session: &Session, key: &Key, share: &Share, start_by: Instant) -> bool {
-    match risk(session, share) {
-        Risk::None => false,
-        Risk::LargeHash => {
-            // A large collection replies with its summary. After a failure, the trial tries again.
-            let read = Command::Piece(PieceCommand::ReadUpTo(0));
-            !matches!(session.execute_one(key, read, start_by).await, Ok(Reply::Value(_)))
-        }
-        Risk::Any => true,
-    }
-}
-
-fn risk(session: &Session, share: &Share) -> Risk {
-    let mut risk = Risk::None;
-    let mut writes = share.items.len();
-    let mut bytes = 0;
-    let mut has_deleted = false;
-    for item in &share.items {
-        let Item::Command(_, command) = item else { return Risk::Any };
-        bytes += command.payload_bytes();
-        match command {
-            Command::Key(KeyCommand::Delete) => has_deleted = true,
-            Command::String(StringCommand::Set { returns_old: false, .. })
-            | Command::Key(KeyCommand::Expire { .. }) => {}
-            Command::Map(MapCommand::Set(fields)) if !has_deleted => {
-                risk = Risk::LargeHash;
-                writes += fields.len();
-            }
-            _ => match added_elements(command) {
-                Some(elements) if has_deleted => writes += elements,
-                _ => return Risk::Any,
-            },
-        }
-    }
-    let bytes_max = HARMLESS_BYTES_MAX.min(session.store().config().value_bytes_max);
-    if writes <= HARMLESS_WRITES_MAX && bytes <= bytes_max { risk } else { Risk::Any }
-}
-
-/// The number of elements in a command that only adds those to a collection.
-fn added_elements(command: &Command) -> Option<usize> {
-    match command {
-        Command::Map(MapCommand::Set(fields)) => Some(fields.len()),
-        Command::Set(SetCommand::Add(members)) => Some(members.len()),
-        Command::SortedSet(SortedSetCommand::Add { members, .. }) => Some(members.len()),
-        Command::List(ListCommand::Push { items, .. }) => Some(items.len()),
-        _ => None,
     }
 }
 

@@ -1,8 +1,8 @@
 //! A large block that is moving jobs loses none merely because its client has timed out.
 
 use super::super::threads::{Fault, run, run_with_faults};
-use super::super::{Client, Request, eval, request};
-use super::{is_pledged, large_block, large_pushes};
+use super::super::{Client, Request, request};
+use super::{is_pledged, large_block, padding};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -115,7 +115,8 @@ fn later_writes_outwait_a_large_block_whose_client_has_left() {
 fn later_write_outwaits_a_block_that_is_large_only_in_bytes() {
     run_with_faults(outage("a", 20, FAULTS[0]), async |[mut client, mut worker, ..], _| {
         client.run("SET a old").await;
-        assert!(timeout(Duration::from_secs(2), client.exec(large_block(request("PING")))).await.is_err());
+        let block = large_block(request("PING")).into_iter().chain(padding());
+        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
         drop(client);
         sleep(Duration::from_secs(1)).await;
         assert_eq!(worker.run("RPUSH list later").await, Frame::Integer(2));
@@ -181,46 +182,6 @@ fn failed_delete_ends_the_other_deletes() {
         client.exec(block).await;
         assert_eq!(client.run("LLEN list").await, Frame::Integer(KEYS_MAX as i64));
         assert_eq!(client.run(&format!("GET {LAST_JOB}")).await, Frame::bulk("job"));
-    });
-}
-
-#[test]
-fn failed_replacement_stops_no_push() {
-    let mut began: Option<Instant> = None;
-    let fault = move |execute: &ExecuteRequest| {
-        let is_down = is_pledged(execute)
-            && ["list", "stream"].iter().any(|key| execute.key.as_bytes() == key)
-            && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(80);
-        is_down.then(FAULTS[0])
-    };
-    run_with_faults(fault, async |[mut client, mut other, ..], _| {
-        client.run("SET source job").await;
-        // The replacement is so large that it runs alone.
-        let large = "x".repeat(9 << 20);
-        let lines =
-            ["DEL source", "DEL list", &format!("RPUSH list {large}"), "XADD stream MAXLEN 9 * job a"];
-        let block = lines.map(request).into_iter();
-        leave_during(client, block.chain(large_pushes()).collect()).await;
-        assert_eq!(other.run("XLEN stream").await, Frame::Integer(1));
-        assert_eq!(other.run("EXISTS source list").await, Frame::Integer(0));
-    });
-}
-
-#[test]
-fn failed_script_of_a_deleted_key_withholds_the_pushes() {
-    let fault = |execute: &ExecuteRequest| {
-        (execute.key.as_bytes() == "job" && is_pledged(execute))
-            .then_some(Fault::Refusal(Failure::NotAllowed))
-    };
-    run_with_faults(fault, async |[mut client, ..], _| {
-        // Virtual time would jump to the next timeout whenever a script runs on its thread.
-        tokio::time::resume();
-        client.run("SET source job").await;
-        let large = ["a", "b"].map(|key| request(&format!("SET {key} {}", "x".repeat(9 << 20))));
-        let script = eval("return redis.call('SET', KEYS[1], 'data')", "1 job");
-        let moving = [request("DEL source"), request("DEL job"), script, request("RPUSH list job")];
-        client.exec(moving.into_iter().chain(large)).await;
-        assert_eq!(client.run("EXISTS source job list").await, Frame::Integer(0));
     });
 }
 

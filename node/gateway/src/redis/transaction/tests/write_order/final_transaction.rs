@@ -11,18 +11,21 @@ use anser_resp::Frame;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const FAILURES: [Failure; 2] = [Failure::Unavailable { needed: 2, alive: 1 }, Failure::DiskFull];
 
-/// Schedules a job, and returns a large block that moves it to `list`. It also sets the job's state.
-async fn scheduler_block(client: &mut Client<'_>, is_job_stored: bool) -> Vec<Request> {
+/// Schedules a job, and returns a large block that moves it to `list`. It also sets the job's state. If it
+/// `is_pledged`, it overwrites that state and deletes other keys before its final transaction.
+async fn scheduler_block(client: &mut Client<'_>, is_pledged: bool) -> Vec<Request> {
     client.run("ZADD scheduled 1 a").await;
-    if is_job_stored {
+    if is_pledged {
         client.run("HSET job state scheduled").await;
     }
-    large_block(request("HSET job state queued")).into_iter().chain([request("ZREM scheduled a")]).collect()
+    let mut block = large_block(request("HSET job state queued"));
+    block.push(request("ZREM scheduled a"));
+    block.extend(padding().filter(|_| is_pledged));
+    block
 }
 
 /// The numbers of scheduled and of queued jobs.
@@ -101,9 +104,7 @@ fn failed_final_transaction_leaves_the_job_at_its_source() {
 fn final_transaction_after_an_overwrite_outwaits_a_fault_and_stays_atomic() {
     for failure in FAILURES {
         run_with_faults(fail_queue(failure, 20), async |[mut client, mut other, ..], _| {
-            let mut block = scheduler_block(&mut client, true).await;
-            // These commit before the transaction.
-            block.extend(padding());
+            let block = scheduler_block(&mut client, true).await;
             let during_fault = async {
                 sleep(Duration::from_secs(10)).await;
                 other.run("ZCARD scheduled").await
@@ -130,9 +131,7 @@ fn outage_without_the_client_withholds_the_removals_but_not_the_pushes() {
 
 #[test]
 fn commit_in_doubt_pushes_once() {
-    for (is_job_stored, outage_seconds, patience_seconds) in
-        [(false, 20, 100), (true, 20, 100), (true, 90, 5)]
-    {
+    for (is_pledged, outage_seconds, patience_seconds) in [(false, 20, 100), (true, 20, 100), (true, 90, 5)] {
         let mut began: Option<Instant> = None;
         let fault = move |execute: &ExecuteRequest| {
             let is_commit = matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }));
@@ -143,7 +142,7 @@ fn commit_in_doubt_pushes_once() {
             is_lost.then_some(Fault::LostReply)
         };
         run_with_faults(fault, async |[mut client, mut other, ..], _| {
-            let block = scheduler_block(&mut client, is_job_stored).await;
+            let block = scheduler_block(&mut client, is_pledged).await;
             let end = Instant::now() + Duration::from_secs(100);
             let reply = timeout(Duration::from_secs(patience_seconds), client.exec(block)).await;
             assert_eq!(matches!(reply, Ok(Frame::Array(_))), patience_seconds > outage_seconds, "{reply:?}");
@@ -230,37 +229,28 @@ fn failure_of_the_final_transaction_is_the_error_of_its_commands() {
 }
 
 #[test]
-fn final_transaction_that_is_refused_or_never_gets_its_locks_runs_per_key() {
-    let faults: [fn() -> Fault; 2] =
-        [|| Fault::Refusal(Failure::Overloaded), || Fault::Refusal(Failure::ValueTooLarge { limit: 1 })];
-    for (fault, is_job_stored) in faults.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {
-        let fault = move |execute: &ExecuteRequest| execute.request.transaction().is_some().then(fault);
+fn final_transaction_that_exceeds_a_limit_of_transactions_runs_per_key() {
+    for is_pledged in [false, true] {
+        let fault = |execute: &ExecuteRequest| {
+            execute.request.transaction().map(|_| Fault::Refusal(Failure::ValueTooLarge { limit: 1 }))
+        };
         run_with_faults(fault, async |[mut client, ..], _| {
-            let block = scheduler_block(&mut client, is_job_stored).await;
+            let block = scheduler_block(&mut client, is_pledged).await;
             client.exec(block).await;
-            assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer), "{is_job_stored}");
+            assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer), "{is_pledged}");
         });
     }
 }
 
 #[test]
-fn trials_get_new_time_after_the_final_transaction_has_waited_for_locks() {
-    let pause = Rc::new(Cell::new(None));
-    let measured = pause.clone();
-    let mut last_lock = Instant::now();
-    let fault = move |execute: &ExecuteRequest| {
-        if is_check(execute) && measured.get().is_none() {
-            measured.set(Some(last_lock.elapsed()));
-        }
-        execute.request.transaction()?;
-        last_lock = Instant::now();
-        Some(Fault::Refusal(Failure::Overloaded))
+fn final_transaction_that_never_gets_its_locks_leaves_the_job_at_its_source() {
+    let fault = |execute: &ExecuteRequest| {
+        execute.request.transaction().is_some().then_some(Fault::Refusal(Failure::Overloaded))
     };
     run_with_faults(fault, async |[mut client, ..], _| {
         let block = scheduler_block(&mut client, false).await;
-        client.exec(block).await;
-        // A trial without time would fail, and pause before its repetition.
-        assert!(pause.get().unwrap() < Duration::from_millis(250), "{pause:?}");
+        assert!(client.exec(block).await.is_error());
+        assert_eq!(copies(&mut client).await, [1, 0].map(Frame::Integer));
     });
 }
 
@@ -298,45 +288,6 @@ fn repeated_final_transaction_keeps_its_priority() {
 }
 
 #[test]
-fn outage_that_resembles_contention_is_not_outwaited_for_a_client_that_may_have_left() {
-    let mut began: Option<Instant> = None;
-    let fault = move |execute: &ExecuteRequest| {
-        let is_queue = execute.key.as_bytes() == "list";
-        if is_queue && is_write(execute) {
-            began.get_or_insert_with(Instant::now);
-        }
-        let is_down = is_queue && began.is_some_and(|began| began.elapsed() < Duration::from_secs(60));
-        is_down.then_some(Fault::Refusal(Failure::Overloaded))
-    };
-    run_with_faults(fault, async |[mut client, mut other, ..], _| {
-        let block = scheduler_block(&mut client, true).await;
-        assert!(timeout(Duration::from_secs(2), client.exec(block)).await.is_err());
-        // These commands would hide the end of the connection.
-        client.stream.write_all("PING\r\n".repeat(100_000).as_bytes()).await.unwrap();
-        sleep(Duration::from_secs(70)).await;
-        assert_eq!(copies(&mut other).await, [1, 1].map(Frame::Integer));
-    });
-}
-
-#[test]
-fn queue_that_fills_during_contention_withholds_the_removals() {
-    let mut is_full = false;
-    let fault = move |execute: &ExecuteRequest| {
-        if execute.request.transaction().is_some() {
-            is_full = true;
-            return Some(Fault::Refusal(Failure::Overloaded));
-        }
-        let is_push = execute.key.as_bytes() == "list" && execute.request.adds_data();
-        (is_full && is_push).then_some(Fault::Limit(Rejection::CollectionTooLarge))
-    };
-    run_with_faults(fault, async |[mut client, ..], _| {
-        let block = scheduler_block(&mut client, true).await;
-        client.exec(block).await;
-        assert_eq!(copies(&mut client).await, [1, 0].map(Frame::Integer));
-    });
-}
-
-#[test]
 fn outage_that_resembles_contention_does_not_divide_the_final_transaction() {
     let mut began: Option<Instant> = None;
     let fault = move |execute: &ExecuteRequest| {
@@ -346,28 +297,6 @@ fn outage_that_resembles_contention_does_not_divide_the_final_transaction() {
         }
         let is_down = is_queue && began.is_some_and(|began| began.elapsed() < Duration::from_secs(100));
         is_down.then_some(Fault::Refusal(Failure::Overloaded))
-    };
-    run_with_faults(fault, async |[mut client, ..], _| {
-        let block = scheduler_block(&mut client, true).await;
-        client.exec(block).await;
-        assert_eq!(copies(&mut client).await, [0, 1].map(Frame::Integer));
-    });
-}
-
-#[test]
-fn time_in_an_outage_does_not_count_as_contention() {
-    let mut began: Option<Instant> = None;
-    let fault = move |execute: &ExecuteRequest| {
-        if execute.key.as_bytes() != "list" || !is_write(execute) {
-            return None;
-        }
-        assert!(execute.request.transaction().is_some(), "the push runs alone");
-        let [outage, _] = FAILURES;
-        match began.get_or_insert_with(Instant::now).elapsed().as_secs() {
-            0..40 => Some(Fault::Refusal(outage)),
-            40..60 => Some(Fault::Refusal(Failure::Overloaded)),
-            _ => None,
-        }
     };
     run_with_faults(fault, async |[mut client, ..], _| {
         let block = scheduler_block(&mut client, true).await;
@@ -390,9 +319,9 @@ fn final_transaction_without_its_client_gives_up_soon_although_its_block_is_long
 }
 
 #[test]
-fn many_deletes_precede_the_final_transaction_and_are_not_locked() {
+fn deletes_of_absent_keys_are_not_locked() {
     let fault = |execute: &ExecuteRequest| {
-        assert!(!execute.key.as_bytes().starts_with(b"old") || execute.request.transaction().is_none());
+        assert!(!execute.key.as_bytes().starts_with(b"old") || !is_write(execute));
         None
     };
     run_with_faults(fault, async |[mut client, ..], _| {

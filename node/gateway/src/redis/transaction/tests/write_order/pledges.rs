@@ -73,7 +73,7 @@ fn removal_does_not_run_if_pushes_to_a_large_collection_exceed_a_transaction() {
 #[test]
 fn removal_does_not_run_if_its_additions_need_more_room_than_every_replica_grants() {
     for version in [Version::SIX, Version::SEVEN] {
-        Setup::real(true).run(async |client| {
+        Setup::with_small_blocks().run(async |client| {
             client.fake.cluster_version.set(version);
             client.run("RPUSH source a").await;
             let member = "x".repeat(30 << 10);
@@ -154,7 +154,7 @@ fn overwrite_and_its_addition_outwait_an_outage() {
 }
 
 #[test]
-fn reads_that_fill_the_reply_do_not_separate_an_overwrite_from_its_addition() {
+fn reads_that_fill_the_reply_withhold_the_overwrites() {
     run(async |[mut client, ..], _| {
         client.run("SET slot job").await;
         let mut block = Vec::new();
@@ -163,11 +163,8 @@ fn reads_that_fill_the_reply_do_not_separate_an_overwrite_from_its_addition() {
             block.push(request(&format!("GET large{number}")));
         }
         block.extend(["SET slot moved", "RPUSH list job"].map(request));
-        let Frame::Array(replies) = client.exec(block.into_iter().chain(padding())).await else {
-            panic!("the block has no single replies")
-        };
-        assert!(replies[..7].iter().any(Frame::is_error));
-        assert_eq!(replies[7..9], [Frame::OK, Frame::Integer(1)]);
+        assert!(is_error(&client.exec(block.into_iter().chain(padding())).await, "EXECABORT"));
+        assert_eq!(client.run("GET slot").await, Frame::bulk("job"));
     });
 }
 
@@ -231,22 +228,6 @@ fn write_to_a_full_hash_gets_its_error_without_a_wait() {
 }
 
 #[test]
-fn bulk_load_overwrites_nothing_if_a_large_hash_is_full() {
-    let fault = |execute: &ExecuteRequest| {
-        let is_full = execute.key.as_bytes() == "full" && (is_check(execute) || is_pledged(execute));
-        is_full.then_some(Fault::Limit(Rejection::PagedTooLarge))
-    };
-    run_with_faults(fault, async |[mut client, ..], _| {
-        let slots = |value| (0..KEYS_MAX).map(move |slot| request(&format!("SET slot{slot} {value}")));
-        client.exec(slots("job").chain(padding())).await;
-        client.run(&format!("HSET full large {}", "x".repeat(1 << 20))).await;
-        let reply = client.exec(slots("moved").chain([request("HSET full field job")])).await;
-        assert!(is_error(&reply, "EXECABORT"));
-        assert_eq!(client.run("GET slot0").await, Frame::bulk("job"));
-    });
-}
-
-#[test]
 fn scripts_that_only_delete_large_collections_run_on_full_disks() {
     let fault = |execute: &ExecuteRequest| is_check(execute).then_some(Fault::Refusal(Failure::DiskFull));
     run_with_faults(fault, async |[mut client, ..], _| {
@@ -293,20 +274,15 @@ fn full_reply_stops_no_push_after_a_removal() {
 }
 
 #[test]
-fn failure_of_a_key_that_is_only_read_does_not_separate_an_overwrite_from_its_addition() {
+fn failure_of_a_key_that_is_only_read_withholds_the_overwrites() {
     let fault = |execute: &ExecuteRequest| {
         (execute.key.as_bytes() == "unreadable").then_some(Fault::Refusal(Failure::NotAllowed))
     };
     run_with_faults(fault, async |[mut client, ..], _| {
         client.run("SET slot job").await;
-        // The overwrite is so large that it starts only after the read has failed.
-        let overwrite = format!("SET slot {}", "x".repeat(9 << 20));
-        let block = ["GET unreadable", &overwrite, "RPUSH list job"].map(request);
-        let Frame::Array(replies) = client.exec(block.into_iter().chain(padding())).await else {
-            panic!("the block has no single replies")
-        };
-        assert!(replies[0].is_error());
-        assert_eq!(replies[1..3], [Frame::OK, Frame::Integer(1)]);
+        let block = ["SET slot moved", "RPUSH list job", "GET unreadable"].map(request);
+        assert!(client.exec(block.into_iter().chain(padding())).await.is_error());
+        assert_eq!(client.run("GET slot").await, Frame::bulk("job"));
     });
 }
 

@@ -1,15 +1,15 @@
 //! A large block pays further rounds only if it destroys data before an addition.
 
-use super::super::threads::{Fault, run, run_with_faults};
+use super::super::threads::{Fault, run, run_with_faults, run_with_final_keys};
 use super::super::{Client, Request, is_error, request};
 use super::{is_check, is_pledged, is_write};
 use crate::redis::transaction::pace::WEIGHT_MAX;
 use anser_proto::client::{ClientRequest, Failure};
-use anser_proto::consensus::limits::KEYS_MAX;
+use anser_proto::consensus::limits::{KEYS_MAX, KeyLimits};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Too many for a transaction.
 const KEYS: usize = KEYS_MAX + 1;
@@ -34,23 +34,38 @@ async fn requests_of(client: &mut Client<'_>, block: Vec<Request>) -> Vec<Execut
 }
 
 #[test]
-fn bulk_load_needs_one_round_for_a_new_key_and_two_for_a_stored_one() {
-    let loads: [(&[&str], usize); 3] = [
-        (&["SET # value"], 0),
-        (&["HSET # field value", "EXPIRE # 60"], KEYS - WEIGHT_MAX),
-        (&["DEL #", "HSET # field value"], 0),
-    ];
-    for (lines, reads) in loads {
-        run(async |[mut client, ..], _| {
-            assert_eq!(requests_of(&mut client, for_each_key(lines)).await.len(), KEYS, "{lines:?}");
-            let requests = requests_of(&mut client, for_each_key(lines)).await;
-            let is_read = |one: &&ExecuteRequest| one.request.is_read() && !one.request.only_confirms();
-            assert_eq!(requests.iter().filter(is_read).count(), reads, "{lines:?}");
-            // The search for new keys and the sample of trials have a fixed cost.
-            let further = requests.len() - reads - 2 * KEYS;
-            assert!(further < 3 * WEIGHT_MAX, "{lines:?}: {further}");
-        });
+fn bulk_load_needs_one_round_for_each_key() {
+    let loads: [&[&str]; 3] =
+        [&["SET # value"], &["HSET # field value", "EXPIRE # 60"], &["DEL #", "HSET # field value"]];
+    for lines in loads {
+        run_with_final_keys(
+            KeyLimits::USED,
+            |_| None,
+            async |[mut client, ..], _| {
+                assert_eq!(requests_of(&mut client, for_each_key(lines)).await.len(), KEYS, "{lines:?}");
+                // The search for new keys has a fixed cost.
+                let further = requests_of(&mut client, for_each_key(lines)).await.len() - KEYS;
+                assert!(further < 2 * WEIGHT_MAX, "{lines:?}: {further}");
+            },
+        );
     }
+}
+
+#[test]
+fn bulk_load_of_stored_keys_outwaits_lost_replies() {
+    let mut began: Option<Instant> = None;
+    let mut writes = 0;
+    let fault = move |execute: &ExecuteRequest| {
+        writes += usize::from(is_write(execute));
+        let is_lost = writes > KEYS + KEYS / 2
+            && began.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(20);
+        is_lost.then_some(Fault::LostReply)
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.exec(for_each_key(&["INCR #"])).await;
+        let reply = client.exec(for_each_key(&["INCR #"])).await;
+        assert!(reply == Frame::Array(vec![Frame::Integer(2); KEYS]));
+    });
 }
 
 #[test]
@@ -85,23 +100,16 @@ fn block_of_new_jobs_needs_one_round_for_each_key() {
 }
 
 #[test]
-fn block_that_overwrites_and_pushes_tries_only_a_sample_and_the_keys_that_may_meet_a_limit() {
+fn block_that_exceeds_its_final_transaction_tries_only_its_pushes() {
     run(async |[mut client, ..], _| {
         let mut block = for_each_key(&["SET # value EX 60"]);
         requests_of(&mut client, block.clone()).await;
-        client.run(&format!("HSET large field {}", "x".repeat(1 << 20))).await;
-        let others = ["HSET large other new", "HSET hash field new", "APPEND last tail", "RPUSH list a"];
-        let replaced = ["DEL fields", "HSET fields field new", "DEL set", "SADD set a"];
-        block.extend(others.into_iter().chain(replaced).map(request));
+        block.extend(["HSET hash field new", "RPUSH list a", "DEL set", "SADD set a"].map(request));
         let requests = requests_of(&mut client, block).await;
-        let count = |filter: fn(&ExecuteRequest) -> bool| requests.iter().filter(|one| filter(one)).count();
-        let tried =
-            Vec::from_iter(requests.iter().filter(|one| is_check(one)).map(|one| one.key.to_string()));
-        assert_eq!(tried[WEIGHT_MAX..], ["last", "list", "large"]);
+        let tried = requests.iter().filter(|one| is_check(one)).map(|one| one.key.to_string());
+        assert_eq!(Vec::from_iter(tried), ["list", "set"]);
         // The list and the set share one commit.
-        assert_eq!(count(is_pledged), KEYS + 5);
-        let searches = count(|one| is_write(one) && !is_pledged(one) && one.request.transaction().is_none());
-        assert!((WEIGHT_MAX..2 * WEIGHT_MAX).contains(&searches), "{searches}");
+        assert_eq!(requests.iter().filter(|one| is_pledged(one)).count(), KEYS + 1);
     });
 }
 

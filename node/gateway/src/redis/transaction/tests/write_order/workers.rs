@@ -2,7 +2,7 @@
 
 use super::super::threads::{Fault, run_with_faults};
 use super::super::{Client, Request, request};
-use super::{is_pledged, is_write};
+use super::{is_pledged, is_write, padding};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -55,7 +55,7 @@ async fn has_waited(client: &mut Client<'_>, lines: &str) -> bool {
 #[test]
 fn written_key_is_released_before_its_block_ends() {
     // The client leaves before the key is written, or after that.
-    for (latency_ms, patience_ms) in [(100, 2000), (0, 5000)] {
+    for (latency_ms, patience_ms) in [(100, 8000), (0, 5000)] {
         run_stalled(async |[mut producer, mut worker, ..]| {
             let block = resent_block(&mut producer).await;
             producer.fake.delay.set(Duration::from_millis(latency_ms));
@@ -72,7 +72,7 @@ fn written_key_is_released_before_its_block_ends() {
 
 #[test]
 fn key_stays_held_for_a_command_behind_the_block() {
-    for (latency_ms, patience_ms) in [(100, 2000), (0, 5000)] {
+    for (latency_ms, patience_ms) in [(100, 8000), (0, 5000)] {
         run_stalled(async |[mut producer, mut worker, ..]| {
             let job = KEYS_MAX - 1;
             let block = resent_block(&mut producer).await;
@@ -117,7 +117,7 @@ fn only_a_write_that_commutes_with_the_block_goes_ahead_of_it() {
             let further = if script.is_empty() { String::new() } else { format!("EVAL{script}\r\n") };
             worker.run("SET slow queued").await;
             let jobs = ["slow", "job"].map(|key| request(&format!("SET {key} {}", "x".repeat(9 << 20))));
-            let block = jobs.into_iter().chain(last.split(';').map(request)).collect();
+            let block = jobs.into_iter().chain(last.split(';').map(request)).chain(padding()).collect();
             abandon(producer, block, &further, Duration::from_secs(2)).await;
             assert_eq!(has_waited(&mut worker, later).await, must_wait, "{abandoned}, {later}");
         });
