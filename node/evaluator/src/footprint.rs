@@ -35,7 +35,8 @@ pub(crate) struct CallUsage {
     /// The patterns without a listing, in the order of their first use.
     unlisted: Vec<Pattern>,
     key_bytes: usize,
-    calls_before_fault: usize,
+    /// The commands that its scripts have run before the first fault.
+    pub calls_before_fault: usize,
     calls_after_fault: usize,
 }
 

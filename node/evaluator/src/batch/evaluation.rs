@@ -73,6 +73,8 @@ struct Pass {
     /// The keys that any call has used without a copy, and the pages that any call has lacked.
     unknown: BTreeSet<Key>,
     faults: PageFaults,
+    /// The commands of scripts that a further pass would repeat.
+    commands: usize,
 }
 
 impl<H: BatchHost> Evaluator<'_, H> {
@@ -93,7 +95,7 @@ impl<H: BatchHost> Evaluator<'_, H> {
             }
             // After a fault the replies are arbitrary, and so are the keys that a script derives from them.
             if !pass.faults.is_empty() {
-                self.guesses.load(self.host, pass.faults).await?;
+                self.guesses.load(self.host, pass.faults, pass.commands).await?;
             } else if !self.guesses.peek(self.host, &pass.unknown).await.map_err(LoadError::Failed)? {
                 // The pass has taken these keys for absent already.
                 return Ok(pass.finish());
@@ -109,6 +111,7 @@ impl<H: BatchHost> Evaluator<'_, H> {
             written_bytes: 0,
             unknown: BTreeSet::new(),
             faults: PageFaults::new(),
+            commands: 0,
         };
         for BatchMember { call, .. } in std::mem::take(self.members) {
             let (fork, footprint) = pass.workspace.fork_call();
@@ -123,6 +126,7 @@ impl<H: BatchHost> Evaluator<'_, H> {
             };
             let usage = footprint.take();
             pass.unknown.extend(usage.keys.iter().filter(|key| !self.guesses.has(key)).cloned());
+            pass.commands += usage.calls_before_fault;
             for (key, pages) in usage.faults {
                 pass.faults.entry(key).or_default().extend(pages);
             }

@@ -28,6 +28,11 @@ const PAGE_BYTES_MAX: usize = 256 << 20;
 /// through it would otherwise be repeated for each page.
 const LOADS_BEFORE_WHOLE: usize = 8;
 const WHOLE_BYTES_MAX: usize = 16 << 20;
+/// Before that, a collection is loaded whole if the evaluation has run this many commands for each of its
+/// MiB. Repeating them would cost more than the load.
+const COMMANDS_PER_WHOLE_MIB: usize = 1024;
+/// Most levels of such a collection that are loaded between two evaluations.
+const LEVELS_MAX: usize = 8;
 /// The memory of a copy besides its key and its image.
 const COPY_OVERHEAD_BYTES: usize = 256;
 /// A batch is *large* beyond this number of keys, or this size. It then gets time for as long as it advances.
@@ -228,18 +233,38 @@ impl Guesses {
         Ok(self.image_bytes > known_bytes)
     }
 
-    /// Loads pages at which an evaluation has faulted: at least some of each wave of collections.
+    /// Loads the pages at which an evaluation has faulted after so many commands.
     pub async fn load<H: BatchHost>(
         &mut self,
         host: &H,
-        faults: PageFaults,
+        mut faults: PageFaults,
+        commands: usize,
     ) -> Result<(), LoadError<H::Error>> {
         self.loads += 1;
-        let mut steps = Vec::new();
-        for (key, mut pages) in faults {
-            if self.loads > LOADS_BEFORE_WHOLE {
-                pages.extend(self.unloaded_if_moderate(&key));
+        let whole_bytes_max = match self.loads > LOADS_BEFORE_WHOLE {
+            true => WHOLE_BYTES_MAX,
+            false => WHOLE_BYTES_MAX.min((commands / COMMANDS_PER_WHOLE_MIB) << 20),
+        };
+        let keys = Vec::from_iter(faults.keys().cloned());
+        for _ in 0..LEVELS_MAX {
+            for key in &keys {
+                faults.entry(key.clone()).or_default().extend(self.unloaded_within(key, whole_bytes_max));
             }
+            if faults.values().all(BTreeSet::is_empty) {
+                break;
+            }
+            self.load_pages(host, std::mem::take(&mut faults)).await?;
+        }
+        Ok(())
+    }
+
+    async fn load_pages<H: BatchHost>(
+        &mut self,
+        host: &H,
+        wanted: PageFaults,
+    ) -> Result<(), LoadError<H::Error>> {
+        let mut steps = Vec::new();
+        for (key, mut pages) in wanted {
             while !pages.is_empty() {
                 let step = one_step(pages.iter().copied());
                 step.iter().for_each(|page| _ = pages.remove(page));
@@ -287,11 +312,11 @@ impl Guesses {
         Err(LoadError::Swept)
     }
 
-    /// The missing pages directly below the loaded ones, unless the collection is too large to load whole.
-    fn unloaded_if_moderate(&self, key: &Key) -> Vec<PageRef> {
+    /// The missing pages directly below the loaded ones, unless the collection exceeds `bytes_max`.
+    fn unloaded_within(&self, key: &Key, bytes_max: usize) -> Vec<PageRef> {
         let Some(source) = self.snapshot.sources.get(key) else { return Vec::new() };
         let Some(entry) = &source.copy.entry else { return Vec::new() };
-        if entry.value.payload_bytes() > WHOLE_BYTES_MAX || source.copy.has_range_tombstones() {
+        if entry.value.payload_bytes() > bytes_max || source.copy.has_range_tombstones() {
             return Vec::new();
         }
         unloaded(source.copy.tree(), &source.pages)

@@ -1,6 +1,8 @@
 //! The limits, the leases and the deadlines of large batches.
 
 use super::{CONFIRMED, CallFailure, CallOutcome, Frame, Gateway, integers};
+use crate::batch::BatchHost;
+use anser_proto::Tick;
 use anser_proto::consensus::limits::TransactionLimit;
 
 /// A command on `count` keys, each of which `suffix` follows.
@@ -117,4 +119,18 @@ fn many_pushes_to_a_paged_list_share_a_request() {
     let numbers = (0..300).rev().chain(0..200).chain(0..300);
     let items = numbers.map(|number: u32| Frame::bulk(number.to_string())).collect();
     assert_eq!(gateway.plain("LRANGE jobs 0 -1"), Frame::Array(items));
+}
+
+#[test]
+fn long_script_loads_a_small_collection_whole_at_its_first_fault() {
+    let [short_us, long_us] = [1, 1100].map(|increments| {
+        let gateway = Gateway::default();
+        gateway.fill_paged("jobs", 300);
+        gateway.wave_ms.set(1);
+        let steps = format!("{}{}LLEN jobs", "INCR a; ".repeat(increments), "LPOP jobs; ".repeat(200));
+        gateway.run_declaring("a", &[&steps]);
+        assert_eq!(gateway.replies(), integers([100]));
+        gateway.now().since_us(Tick::default())
+    });
+    assert!(long_us + 5000 <= short_us, "each load takes a wave: {long_us} and {short_us}");
 }
