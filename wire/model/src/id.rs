@@ -202,6 +202,12 @@ impl RequestId {
         seq.copy_from_slice(&self.seq.to_le_bytes());
         xxhash_rust::xxh3::xxh3_64(&bytes)
     }
+
+    /// The 64-bit hash used in registers from protocol 7. One client's hashes differ as its sequence numbers
+    /// do, so a list of them can be stored as differences. It is persisted, so it must never change.
+    pub fn sequential_hash(&self) -> u64 {
+        xxhash_rust::xxh3::xxh3_64(&self.writer.to_le_bytes()).wrapping_add(self.seq)
+    }
 }
 
 /// The sequence number of a ring record. Each decided record raises it by one; 0 means "no record yet".

@@ -59,7 +59,7 @@ fn follow_kept_replies(
     kept.retain(|reply| now < reply.applied_at + KEPT_US_MIN);
     let inherited = kept.len();
     for confirmation in requests.iter().flat_map(Request::confirmations) {
-        kept.retain(|reply| reply.rid.hash64() != confirmation.hash);
+        kept.retain(|reply| reply.rid.sequential_hash() != confirmation.hash);
     }
     let mut count_max = parent.map_or(0, |parent| parent.content.kept_replies()) + kept.len();
     for (request, verdict) in requests.iter().zip(verdicts) {

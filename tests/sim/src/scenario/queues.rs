@@ -49,7 +49,7 @@ impl Scenario {
             }
             ["confirm"] => {
                 let Request { rid, issued, .. } = self.last_request(c)?;
-                Request::confirming(vec![ReplyConfirmation { hash: rid.hash64(), latest: issued }])
+                Request::confirming(vec![ReplyConfirmation { hash: rid.sequential_hash(), latest: issued }])
             }
             _ => return Err("expected one of: push ELEMENT…, pop, restamp, confirm".into()),
         };

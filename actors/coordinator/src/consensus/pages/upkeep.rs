@@ -14,6 +14,9 @@ use anser_model::types::pages::Flush;
 use bytes::Bytes;
 use task::{Goal, PageTask, UpkeepWork};
 
+/// The shortest delay of a sweep is the usual one divided by this number.
+const DELAY_PARTS_MAX: usize = 4;
+
 pub(in crate::consensus) type Upkeep = Runner<PageTask>;
 
 /// The pending work in a proposal.
@@ -48,9 +51,26 @@ impl DueUpkeep {
         if let Some((retired, sweep)) = self.backing.next_sweep() {
             let task = PageTask::new(target, UpkeepWork::Sweep { root: retired.tree.id, sweep }, 0);
             // A time far in the future comes from a wrong clock, and ends the delay too.
-            let delay_ms =
-                cx.view.config.sweep_delay_ms.saturating_sub(cx.now.wall_ms.abs_diff(retired.time_ms));
-            upkeep.start(task, delay_ms, round_us, cx);
+            let age_ms = cx.now.wall_ms.abs_diff(retired.time_ms);
+            let delay_ms = sweep_delay_ms(cx.view.config.sweep_delay_ms, self.backing.retired.len());
+            upkeep.start(task, delay_ms.saturating_sub(age_ms), round_us, cx);
         }
+    }
+}
+
+/// The time for which readers can still use a retired tree. It shrinks as those trees accumulate, since every
+/// proposal logs and sends their references.
+fn sweep_delay_ms(usual_ms: u64, retired: usize) -> u64 {
+    usual_ms / retired.div_ceil(2).clamp(1, DELAY_PARTS_MAX) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sweeps_start_sooner_while_retired_trees_accumulate() {
+        let delays_ms = [1, 2, 3, 6, 7, 256].map(|retired| sweep_delay_ms(1_000, retired));
+        assert_eq!(delays_ms, [1_000, 1_000, 500, 333, 250, 250]);
     }
 }

@@ -20,7 +20,8 @@ impl Bank {
     fn fill_share(&mut self) -> ExecuteRequest {
         self.execute(write(vec![0; KEPT_BYTES_PER_RECEIVER_MAX], Expiry::Never));
         let take = self.kept_request();
-        let confirmation = ReplyConfirmation { hash: take.request.rid.hash64(), latest: take.request.issued };
+        let confirmation =
+            ReplyConfirmation { hash: take.request.rid.sequential_hash(), latest: take.request.issued };
         assert!(matches!(reply(&self.run_request(take.clone())), Reply::Bytes(_)));
         self.log.clear();
         ExecuteRequest { request: Request::confirming(vec![confirmation]), ..take }

@@ -43,7 +43,7 @@ async fn wait_for(
 }
 
 fn confirmation_of(request: &Request) -> [ReplyConfirmation; 1] {
-    [ReplyConfirmation { hash: request.rid.hash64(), latest: request.issued }]
+    [ReplyConfirmation { hash: request.rid.sequential_hash(), latest: request.issued }]
 }
 
 #[test]

@@ -32,6 +32,8 @@ const FLAG_PROPOSAL: u8 = 1;
 const FLAG_UNCLEAN: u8 = 2;
 const FLAG_VALUE: u8 = 4;
 const FLAG_EXPIRES: u8 = 8;
+/// The recent requests are packed. From data format 13.
+const FLAG_PACKED: u8 = 16;
 /// The key keeps replies, or has dropped one. From data format 13.
 const FLAG_KEPT: u8 = 32;
 /// The key has pages, or a pending flush.
@@ -84,6 +86,7 @@ impl Register {
             | flag(FLAG_UNCLEAN, self.accepted.is_some() && !self.is_clean())
             | flag(FLAG_VALUE, self.entry().is_some())
             | flag(FLAG_EXPIRES, self.entry().is_some_and(|entry| entry.expires_at_ms.is_some()))
+            | flag(FLAG_PACKED, self.accepted.as_ref().is_some_and(|proposal| proposal.recent.is_packed()))
             | flag(FLAG_KEPT, self.kept().is_some())
             | flag(FLAG_BACKED, self.backing().is_some())
             | flag(FLAG_PENDING, self.pending().is_some())
@@ -97,7 +100,7 @@ impl Register {
             let ballot = if flags & FLAG_UNCLEAN == 0 { register.promised } else { read_ballot(reader)? };
             let id = ProposalId { ballot, seq: reader.canonical_varint()? };
             let revision = Revision(reader.u64()?);
-            let recent = RecentRequests::read(reader)?;
+            let recent = RecentRequests::read(reader, flags & FLAG_PACKED != 0)?;
             let mut entry = None;
             if flags & FLAG_VALUE != 0 {
                 let expires_at_ms =

@@ -125,7 +125,7 @@ impl KeptReplies {
     /// The kept reply of a request, whose receiver has thereby shown that it is alive. The inner `None` is a
     /// reply that this build cannot decode.
     pub(super) fn ask(&mut self, request: &Request, now_ms: u64) -> Option<KeptResult<Option<Vec<Reply>>>> {
-        let hash = request.rid.hash64();
+        let hash = request.rid.sequential_hash();
         let reply = self.replies.iter_mut().find(|reply| reply.hash == hash)?;
         reply.overdue = 0;
         reply.heard_ms = now_ms;
@@ -152,7 +152,7 @@ impl KeptReplies {
             KeptResult::NoRoom => Bytes::new(),
         };
         self.replies.push(KeptReply {
-            hash: request.rid.hash64(),
+            hash: request.rid.sequential_hash(),
             receiver: receiver_of(request),
             keeping,
             was_retry: request.retry,

@@ -7,6 +7,7 @@
 //! A key's first write needs `Prepare` too. Without it, a high ballot could overwrite a value that this
 //! replica missed, and a low one could lose to a returning tombstone.
 
+mod busy;
 mod delivery;
 mod keeping;
 mod paging;
@@ -78,6 +79,13 @@ pub struct Paging<'a> {
     pub sizes: Option<PageSizes>,
     /// The pages that commands can read.
     pub pages: &'a Pages,
+}
+
+impl Paging<'_> {
+    /// Whether every member reads the stored forms of protocol 7: the extensions of pages, and packed results.
+    fn is_extended(&self) -> bool {
+        self.sizes.is_some_and(|sizes| sizes.extensions.is_some())
+    }
 }
 
 /// The execution of the requests of one proposal.
@@ -172,6 +180,7 @@ impl Register {
         // An owner makes many proposals under one ballot, and the sequence number orders them.
         let seq = if proposal.id.ballot == self.promised { proposal.id.seq.saturating_add(1) } else { 0 };
         proposal.id = ProposalId { ballot: self.promised, seq };
+        proposal.recent.unpack();
         // Changes that depend on the time are part of the proposal, so that all replicas agree on them
         // whatever their clocks show.
         proposal.expire(proposer.clock.ms());
@@ -193,6 +202,9 @@ impl Register {
         }
         // Eviction raises the horizons. During the batch, that could refuse its later requests as too old.
         proposal.recent.evict_excess();
+        if paging.is_extended() {
+            proposal.recent.pack();
+        }
         ProposeStep::Proposed(verdicts)
     }
 }
@@ -310,9 +322,9 @@ impl Proposal {
             let result = KeptResult::Replies(request.recorded_part(&replies));
             self.kept.get_or_insert_default().keep(request, keeping, result, proposer.clock.ms());
         } else if let Some(record) = request.delivery_record(&replies) {
-            self.recent.record(request, &record);
+            self.recent.record(request, &record, batch.paging.is_extended());
         } else {
-            self.recent.record(request, request.recorded_part(&replies));
+            self.recent.record(request, request.recorded_part(&replies), batch.paging.is_extended());
         }
         Verdict::Replied(replies)
     }
@@ -336,11 +348,7 @@ impl Proposal {
                 batch.run(commands, &mut self.entry, &mut self.revision, self.backing.as_deref(), now_ms)
             }
         };
-        if request.is_inspection()
-            && let Some(reply) = replies.first_mut()
-        {
-            *reply = Reply::Inspected(self.inspect(batch.proposer.gc_generation));
-        }
+        request.answer_inspection(Some(self), batch.proposer.gc_generation, &mut replies);
         // Not once per batch, since a busy key has an intent at the end of every batch.
         if !request.is_read() {
             self.freeze_if_due(batch);

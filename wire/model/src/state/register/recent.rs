@@ -4,14 +4,20 @@
 //! encoded, because most registers are only stored, merged and sent.
 //!
 //! ```text
-//! horizon 8 | retry horizon 8 | length | (request ID hash 8, issued 8, was retry 1, length, replies)*
+//! horizon 8 | retry horizon 8 | length | records (see `record.rs`), or their packed form (see `packed.rs`)
 //! ```
+
+mod packed;
+mod record;
+
+pub(super) use record::Record;
 
 use super::Request;
 use crate::encoding::{ByteReader, put_length_prefixed};
 use crate::hlc::Hlc;
 use crate::types::operation::Reply;
 use alloc::vec::Vec;
+use record::records;
 
 /// How long a write's result is kept after the client's first attempt, in milliseconds.
 pub const RECENT_MS: u64 = 10_000;
@@ -22,6 +28,8 @@ const RECENT_DURING_UPKEEP_MS: u64 = 300_000;
 pub const RECENT_MAX: usize = 128;
 /// Maximum encoded size of the results kept for a key.
 pub const RECENT_BYTES_MAX: usize = 64 << 10;
+/// A shorter list is not worth packing.
+const PACKED_BYTES_MIN: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecentRequests {
@@ -32,22 +40,20 @@ pub(super) struct RecentRequests {
     retry_horizon: Hlc,
     /// The records, in the order in which they were applied.
     records: Vec<u8>,
-}
-
-pub(super) struct Record<'a> {
-    pub hash: u64,
-    pub issued: Hlc,
-    pub was_retry: bool,
-    /// A `Vec<Reply>` in postcard; empty for a reply that its receiver has confirmed.
-    pub replies: &'a [u8],
+    /// Whether they are packed. A proposer [unpacks](RecentRequests::unpack) them before any other use.
+    is_packed: bool,
 }
 
 impl RecentRequests {
     /// The recorded result of a request. The inner `None` is a confirmed result, or one that this build
     /// cannot decode.
     pub(super) fn find(&self, request: &Request) -> Option<Option<Vec<Reply>>> {
-        let hash = request.rid.hash64();
-        let (record, _) = records(&self.records).find(|(record, _)| record.hash == hash)?;
+        if self.records.is_empty() {
+            return None;
+        }
+        // Results from before protocol 7 are listed under the other hash (I-376).
+        let hashes = [request.rid.sequential_hash(), request.rid.hash64()];
+        let (record, _) = records(&self.records).find(|(record, _)| hashes.contains(&record.hash))?;
         Some(postcard::from_bytes(record.replies).ok())
     }
 
@@ -61,14 +67,20 @@ impl RecentRequests {
         if is_retry { self.horizon } else { self.retry_horizon }
     }
 
-    pub(super) fn record(&mut self, request: &Request, replies: &[Reply]) {
+    /// The number of listed results.
+    pub(super) fn len(&self) -> usize {
+        records(&self.records).count()
+    }
+
+    /// Lists a result, under the hash that packs well if every member looks for that one.
+    pub(super) fn record(&mut self, request: &Request, replies: &[Reply], may_pack: bool) {
         let value_bytes: usize = replies.iter().map(Reply::payload_bytes).sum();
         let encoded =
             if value_bytes <= RECENT_BYTES_MAX { postcard::to_allocvec(replies).ok() } else { None };
         let Some(encoded) = encoded else {
             return self.raise_horizons(request.issued, request.retry);
         };
-        let hash = request.rid.hash64();
+        let hash = if may_pack { request.rid.sequential_hash() } else { request.rid.hash64() };
         self.add(Record { hash, issued: request.issued, was_retry: request.retry, replies: &encoded });
     }
 
@@ -77,11 +89,7 @@ impl RecentRequests {
         if record.replies.len() > RECENT_BYTES_MAX {
             return self.raise_horizons(record.issued, record.was_retry);
         }
-        self.records.reserve(size_of::<Record<'_>>() + record.replies.len());
-        self.records.extend_from_slice(&record.hash.to_le_bytes());
-        self.records.extend_from_slice(&record.issued.0.to_le_bytes());
-        self.records.push(u8::from(record.was_retry));
-        put_length_prefixed(&mut self.records, record.replies);
+        record.encode_into(&mut self.records);
     }
 
     /// Evicts the results that are older than [`RECENT_MS`], or than [`RECENT_DURING_UPKEEP_MS`].
@@ -93,7 +101,7 @@ impl RecentRequests {
 
     /// Evicts the earliest results until the list respects its limits.
     pub(super) fn evict_excess(&mut self) {
-        let mut count = records(&self.records).count();
+        let mut count = self.len();
         let mut bytes = self.records.len();
         if count <= RECENT_MAX && bytes <= RECENT_BYTES_MAX {
             return;
@@ -125,8 +133,37 @@ impl RecentRequests {
         }
     }
 
+    pub(super) fn is_packed(&self) -> bool {
+        self.is_packed
+    }
+
+    /// Packs a list that respects its limits, unless it is short.
+    pub(super) fn pack(&mut self) {
+        if self.records.len() >= PACKED_BYTES_MIN {
+            self.records = packed::pack(&self.records, self.newest());
+            self.is_packed = true;
+        }
+    }
+
+    /// Restores the plain form. Decoding has not checked the packed one, since acceptors never read it. If it
+    /// is malformed, all its results count as evicted.
+    pub(super) fn unpack(&mut self) {
+        if !self.is_packed {
+            return;
+        }
+        let plain = packed::unpack(&self.records, RECENT_BYTES_MAX);
+        if plain.is_none() {
+            self.raise_horizons(self.newest(), true);
+        }
+        self.records = plain.unwrap_or_default();
+        self.is_packed = false;
+    }
+
     /// The greatest timestamp of a listed or evicted request.
     pub(super) fn newest(&self) -> Hlc {
+        if self.is_packed {
+            return packed::newest(&self.records).unwrap_or_default().max(self.horizon);
+        }
         records(&self.records).map(|(record, _)| record.issued).fold(self.horizon, Hlc::max)
     }
 
@@ -141,31 +178,20 @@ impl RecentRequests {
         put_length_prefixed(out, &self.records);
     }
 
-    pub(super) fn read(reader: &mut ByteReader<'_>) -> Option<RecentRequests> {
+    pub(super) fn read(reader: &mut ByteReader<'_>, is_packed: bool) -> Option<RecentRequests> {
         let horizon = Hlc(reader.u64()?);
         let retry_horizon = Hlc(reader.u64()?);
         let length = reader.count(1)?;
         let bytes = reader.take(length)?;
-        let valid_bytes: usize = records(bytes).map(|(_, encoded)| encoded.len()).sum();
-        (valid_bytes == length && retry_horizon <= horizon).then(|| RecentRequests {
+        let is_valid = match is_packed {
+            true => packed::newest(bytes).is_some(),
+            false => records(bytes).map(|(_, encoded)| encoded.len()).sum::<usize>() == length,
+        };
+        (is_valid && retry_horizon <= horizon).then(|| RecentRequests {
             horizon,
             retry_horizon,
             records: bytes.to_vec(),
+            is_packed,
         })
     }
-}
-
-/// The records in `bytes`, each with its encoding, up to the first malformed one.
-fn records(bytes: &[u8]) -> impl Iterator<Item = (Record<'_>, &[u8])> {
-    let mut reader = ByteReader::new(bytes);
-    core::iter::from_fn(move || {
-        let start = reader.rest();
-        let hash = reader.u64()?;
-        let issued = Hlc(reader.u64()?);
-        let was_retry = reader.byte().filter(|byte| *byte <= 1)? == 1;
-        let length = reader.count(1)?;
-        let replies = reader.take(length)?;
-        let encoded = start.get(..start.len() - reader.rest().len())?;
-        Some((Record { hash, issued, was_retry, replies }, encoded))
-    })
 }

@@ -2,6 +2,7 @@
 
 mod deliveries;
 mod kept;
+mod packing;
 mod transactions;
 
 use super::*;
@@ -283,6 +284,7 @@ fn registers_have_their_golden_bytes_and_digests() {
         .chain(collections())
         .chain(transactions::samples())
         .chain(kept::samples())
+        .chain([packing::sample()])
         .map(KeyState::from)
         .map(line)
         .collect();
@@ -296,7 +298,7 @@ fn registers_have_their_golden_bytes_and_digests() {
 
 #[test]
 fn decoder_accepts_only_canonical_encodings() {
-    let plain = samples().into_iter().chain(collections());
+    let plain = samples().into_iter().chain(collections()).chain([packing::sample()]);
     for state in plain.chain(transactions::samples()).chain(kept::samples()).map(KeyState::from) {
         let bytes = state.encode();
         assert_eq!(KeyState::decode_shared(&bytes).as_ref(), Ok(&state));

@@ -93,7 +93,7 @@ impl ReplyKeeping {
         }
         let may_be_kept = self.is_decided || self.is_in_flight || maybe_applied;
         if let Some(Attempts { rid, latest, .. }) = self.attempts.take().filter(|_| may_be_kept) {
-            owed.push(ReplyConfirmation { hash: rid.hash64(), latest });
+            owed.push(ReplyConfirmation { hash: rid.sequential_hash(), latest });
         }
         owed
     }

@@ -91,7 +91,7 @@ impl Proposal {
 
     /// The size by which a draft may exceed the usual limit on edits, and still fit a frame (I-356).
     pub(super) fn extra_draft_bytes(&self, batch: &Batch<'_>) -> usize {
-        if batch.paging.sizes.is_none_or(|sizes| sizes.extensions.is_none()) {
+        if !batch.paging.is_extended() {
             return 0;
         }
         let value_bytes = self.entry.as_ref().map_or(0, |entry| entry.value.stored_bytes());
@@ -129,15 +129,20 @@ impl Proposal {
             return;
         }
         let Some(sizes) = batch.paging.sizes else { return };
+        let is_due_early = self.is_flush_due_early(sizes, batch.proposer.room);
         let Some(Entry { value, .. }) = &mut self.entry else { return };
         let edits = match value {
-            Value::Collection(collection) if collection.payload_bytes() > sizes.unpaged_bytes => {
+            Value::Collection(collection)
+                if is_due_early || collection.payload_bytes() > sizes.unpaged_bytes =>
+            {
                 let mut paged = Paged::of(collection);
                 let edits = paged.take_edits();
                 *value = Value::Paged(Box::new(paged));
                 edits
             }
-            Value::Paged(paged) if paged.unflushed_bytes() > sizes.edits_bytes => paged.take_edits(),
+            Value::Paged(paged) if is_due_early || paged.unflushed_bytes() > sizes.edits_bytes => {
+                paged.take_edits()
+            }
             _ => return,
         };
         // A proposal freezes at most once, since a flush begins only after the decision.

@@ -58,7 +58,7 @@ impl Queue {
     }
 
     fn confirm(&mut self, request: &Request) {
-        let confirmation = ReplyConfirmation { hash: request.rid.hash64(), latest: request.issued };
+        let confirmation = ReplyConfirmation { hash: request.rid.sequential_hash(), latest: request.issued };
         assert_eq!(self.run(&Request::confirming(vec![confirmation])), Verdict::Replied(vec![]));
     }
 

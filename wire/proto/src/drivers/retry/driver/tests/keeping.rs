@@ -66,7 +66,10 @@ fn attempts_share_their_period_until_the_request_is_reissued() {
 
 #[test]
 fn confirmation_is_owed_unless_the_request_has_failed() {
-    let own = ReplyConfirmation { hash: RequestId { writer: 1, seq: 1 }.hash64(), latest: Hlc::from_ms(9) };
+    let own = ReplyConfirmation {
+        hash: RequestId { writer: 1, seq: 1 }.sequential_hash(),
+        latest: Hlc::from_ms(9),
+    };
     for (result, expected) in [
         (Some(DONE), vec![own]),
         (Some(NO_ROOM), vec![own]),
