@@ -24,6 +24,7 @@ mod precedence;
 mod retry_codes;
 mod sentinel_listener;
 mod session;
+mod stall_recovery;
 mod stream_read;
 mod transaction;
 

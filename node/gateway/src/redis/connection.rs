@@ -16,6 +16,7 @@ mod output;
 mod pipeline;
 mod replies;
 mod socket;
+mod stall_check;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,7 @@ use dispatch::{CommandDispatcher, Dispatched};
 use encoding::Encoding;
 use pipeline::Pipeline;
 use socket::RedisSocket;
+use stall_check::StallCheck;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -78,6 +80,8 @@ pub(crate) struct RedisConnection<S> {
     session: Rc<Session>,
     socket: RedisSocket<S>,
     input_watch: InputWatch,
+    /// No command starts while this is set.
+    stall_check: Option<Box<StallCheck>>,
     dispatcher: CommandDispatcher,
     pipeline: Pipeline,
     /// The reply that is partly in the output. No command and no message advances until it is complete.
@@ -106,6 +110,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         RedisConnection {
             socket: RedisSocket::new(stream, session.store().metrics().totals()),
             input_watch,
+            stall_check: None,
             dispatcher: CommandDispatcher::new(session.clone()),
             pipeline: Pipeline::new(session.clone()),
             session,
@@ -179,9 +184,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         let has_waited = self.has_stalled_commands();
         let mut has_advanced = self.read(cx);
         self.session.is_end_hidden.set(self.socket.is_peek_full());
-        if has_waited || self.input_watch.is_stale() {
-            self.closing.get_or_insert(CloseReason::Stall);
-            self.pipeline.halt();
+        if has_waited || self.input_watch.is_stale() || self.stall_check.is_some() {
+            self.check_after_stall();
         }
         if self.session.service.clients.is_dismissed(&self.session.client) {
             self.dismiss();
@@ -199,7 +203,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         self.is_paused = self.must_pause();
         self.session.is_backlogged.set(self.is_backlogged());
-        if self.is_paused {
+        if self.is_paused || self.stall_check.is_some() {
             self.needs_input = false;
         } else {
             has_advanced |= self.dispatch(turn_bytes);
@@ -224,7 +228,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         if self.closing.is_none() {
             // An empty input is refilled even behind a barrier, whose error depends on whether commands
             // follow.
-            if self.needs_input || self.socket.input.is_empty() || self.dispatcher.is_blocking() {
+            let is_needed = self.needs_input || self.socket.input.is_empty();
+            if is_needed || self.dispatcher.is_blocking() || self.is_seeking_end() {
                 return self.socket.read(cx);
             }
             let has_room = self.socket.input.len() < LOOKAHEAD_BYTES_MAX;
@@ -277,13 +282,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// Whether the client has sent anything after the commands in the pipeline.
     fn has_further_commands(&self) -> bool {
         self.dispatcher.has_command() || self.socket.has_input()
-    }
-
-    /// Whether commands that were read before a stall have not started. They never do, nor do any later ones.
-    fn has_stalled_commands(&self) -> bool {
-        (self.has_further_commands() || !self.pipeline.is_idle())
-            && self.input_watch.has_stalled_since_read()
-            && (self.has_further_commands() || self.pipeline.has_waiting_commands())
     }
 
     /// The protocol does not mark the end of a client's pipeline. It counts as ended once no further command
@@ -482,9 +480,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         let stall_deadline = self.blocked_since().zip(stall).map(|(since, stall)| since + stall);
         // A client's timeout must not run out while its reply waits for that of a slow command.
         let batch_deadline = self.batch_started.map(|started| started + BATCH_AGE_MAX);
-        let Some(deadline) =
-            [stall_deadline, batch_deadline, self.login_deadline].into_iter().flatten().min()
-        else {
+        let deadlines = [stall_deadline, batch_deadline, self.login_deadline, self.stall_check_deadline()];
+        let Some(deadline) = deadlines.into_iter().flatten().min() else {
             self.timer = None;
             return false;
         };

@@ -70,7 +70,9 @@ pub(crate) async fn run_compound(
     }
     session.check_transaction()?;
     let Some(source) = compound.source_list().cloned() else {
-        return transaction::run_compound(session, compound, session.waits.start_by(arrival)).await;
+        let attempt = async |start_by| transaction::run_compound(session, compound.clone(), start_by).await;
+        let result = attempt(session.waits.start_by(arrival)).await;
+        return Box::pin(session.repeat_after_stall(result, attempt)).await;
     };
     let probe = Command::List(ListCommand::Length);
     let attempt = async |_: &Key, timing: AttemptTiming<'_>| {
@@ -156,7 +158,14 @@ async fn take_now(
     for key in keys {
         let start_by = session.waits.start_by(arrival);
         let timing = AttemptTiming { start_by, persistence: Persistence::after(start_by) };
-        if let Some(frame) = attempt(key, timing).await? {
+        let mut result = attempt(key, timing).await;
+        if result.is_err() {
+            let again = async |start_by| {
+                attempt(key, AttemptTiming { start_by, persistence: Persistence::after(start_by) }).await
+            };
+            result = Box::pin(session.repeat_after_stall(result, again)).await;
+        }
+        if let Some(frame) = result? {
             return Ok(Some(frame));
         }
     }
@@ -255,16 +264,19 @@ pub(super) async fn outwait<T>(
     attempt: &impl AsyncFn(&Key, AttemptTiming<'_>) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
     let mut start_by = session.waits.start_by(due);
-    let until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
-    let persistence = Persistence { abandoned: Some(&session.ending), ..Persistence::until(until) };
+    let mut until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
     let mut failures = 0;
     loop {
+        let persistence = Persistence { abandoned: Some(&session.ending), ..Persistence::until(until) };
         let error = match attempt(key, AttemptTiming { start_by, persistence }).await {
             Err(error) if error.is_temporary() => error,
             result => return result,
         };
         let pause = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, failures));
         failures += 1;
+        if let Some(restart_by) = Box::pin(session.restart_after_stall()).await {
+            until = until.max(restart_by + PERSISTENCE);
+        }
         if Instant::now() + pause >= until {
             return Err(error);
         }

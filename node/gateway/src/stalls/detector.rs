@@ -13,6 +13,13 @@ use tokio::sync::watch;
 
 /// The process has stalled if it has not run for longer than this.
 const STALL_US: u64 = 2_000_000;
+/// A stall is brief up to this length. After a longer one, even a library that keeps its connection open has
+/// probably given up.
+const BRIEF_US_MAX: u64 = 30_000_000;
+/// For this long after a brief stall, it explains a timeout or a lack of replicas.
+const RECOVERY_MS: u64 = 5_000;
+/// After a stall, a connection learns within this time whether its client has closed it.
+pub(crate) const DEPARTURE_WAIT: Duration = Duration::from_millis(250);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 const STALLS: &str = "anser_stalls_total";
 
@@ -23,6 +30,8 @@ pub struct StallDetector {
     running_at: AtomicU64,
     /// The end of the last stall; 0 before the first.
     ended_at: AtomicU64,
+    /// The end of the last stall that was not brief; 0 before the first.
+    long_ended_at: AtomicU64,
     ends: watch::Sender<()>,
 }
 
@@ -46,6 +55,7 @@ impl StallDetector {
             running_at: AtomicU64::new(clock().0),
             clock: Box::new(clock),
             ended_at: AtomicU64::new(0),
+            long_ended_at: AtomicU64::new(0),
             ends: watch::Sender::new(()),
         }
     }
@@ -60,6 +70,17 @@ impl StallDetector {
         let now = (self.clock)();
         let end = self.last_end_at(now);
         end != Tick(0) && now < end.plus_ms(ms)
+    }
+
+    /// Whether the last stall, if there was any, was brief.
+    pub(crate) fn was_brief(&self) -> bool {
+        let end = self.last_end();
+        end == Tick(0) || Tick(self.long_ended_at.load(SeqCst)) < end
+    }
+
+    /// Whether a brief stall has just ended, so that the requests of connected clients get another attempt.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.has_ended_within_ms(RECOVERY_MS) && self.was_brief()
     }
 
     /// Changes at the end of each stall.
@@ -84,14 +105,18 @@ impl StallDetector {
 
     #[cold]
     fn record_stall(&self, start: Tick, end: Tick) {
+        // First, so that no thread takes a long stall for a brief one.
+        if end.since_us(start) > BRIEF_US_MAX {
+            self.long_ended_at.fetch_max(end.0, SeqCst);
+        }
         self.ended_at.fetch_max(end.0, SeqCst);
         // Several threads may notice the same stall.
         if self.running_at.compare_exchange(start.0, end.0, SeqCst, SeqCst).is_ok() {
             metrics::counter!(STALLS).increment(1);
             let seconds = end.since_us(start) as f64 / 1e6;
             tracing::warn!(
-                "the process did not run for {seconds:.1} s, so the client requests that waited are not \
-                 executed; check the machine for swapping, CPU limits and suspension"
+                "the process did not run for {seconds:.1} s, so waiting requests whose clients may have given up \
+                 are not executed; check the machine for swapping, CPU limits and suspension"
             );
         }
         self.ends.send_replace(());

@@ -126,7 +126,7 @@ impl InputWatch {
         self.is_stale()
     }
 
-    /// Whether any input has waited through a stall. The connection must then close.
+    /// Whether any input has waited through a stall.
     pub(crate) fn is_stale(&self) -> bool {
         self.ages.is_stale.get()
     }
@@ -134,6 +134,17 @@ impl InputWatch {
     /// Whether the process has stalled since the latest read. Input that is still buffered has then waited.
     pub(crate) fn has_stalled_since_read(&self) -> bool {
         self.sockets.last_stall_end() != self.ages.read_after.get()
+    }
+
+    /// Counts all input as fresh, unless another stall has followed the one that ended at `stall_end`.
+    /// Returns whether it does.
+    pub(crate) fn renew(&self, stall_end: Tick) -> bool {
+        let is_last = self.sockets.last_stall_end() == stall_end;
+        if is_last {
+            self.ages.is_stale.set(false);
+            self.ages.read_after.set(stall_end);
+        }
+        is_last
     }
 }
 

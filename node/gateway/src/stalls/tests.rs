@@ -7,7 +7,7 @@ use crate::store::Store;
 use crate::store::fake::{self, FakeNode};
 use anser_proto::Tick;
 use std::io::Write;
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use tokio::task::spawn_local;
 use tokio_util::sync::CancellationToken;
 
 const STALL: Duration = Duration::from_millis(2001);
+const LONG_STALL: Duration = Duration::from_millis(30_001);
 const SET: &str = "SET a 1\r\n";
 const PUT_HEAD: &str = "PUT /v1/kv/default/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
 const GET: &str = "GET /v1/none HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -46,6 +47,17 @@ impl Client {
     async fn ask(&mut self, input: &str) -> String {
         self.send(input);
         self.receive().await
+    }
+
+    /// The next `count` lines of output.
+    async fn lines(&mut self, count: usize) -> Vec<String> {
+        let mut output = String::new();
+        while output.lines().count() < count {
+            let more = self.receive().await;
+            assert_ne!(more, "", "the connection was closed after {output:?}");
+            output += &more;
+        }
+        output.lines().map(str::to_owned).collect()
     }
 
     async fn expect_refusal(&mut self) {
@@ -128,7 +140,7 @@ fn only_a_gap_between_heartbeats_is_a_stall() {
 }
 
 #[test]
-fn redis_input_that_waited_closes_its_connection_and_idle_ones_stay_open() {
+fn redis_input_that_waited_long_closes_its_connection_and_idle_ones_stay_open() {
     run(async |store, fake| {
         let address = serve_redis(store);
         let mut clients = [(); 3].map(|()| Client::connect(address));
@@ -139,13 +151,41 @@ fn redis_input_that_waited_closes_its_connection_and_idle_ones_stay_open() {
         let mut queued = [(); 2].map(|()| Client::connect(address));
         let mut waiting: Vec<&mut Client> = queued.iter_mut().chain([first, second]).collect();
         waiting.iter_mut().for_each(|client| client.send(SET));
-        fake.stall(STALL);
+        fake.stall(LONG_STALL);
         for client in waiting {
             assert_eq!(client.receive().await, "");
         }
         assert_eq!(requests(fake), 0);
         assert_eq!(idle.ask(SET).await, "+OK\r\n");
         assert_eq!(Client::connect(address).ask(SET).await, "+OK\r\n");
+    });
+}
+
+#[test]
+fn redis_input_that_waited_briefly_runs_only_if_its_client_is_connected() {
+    run(async |store, fake| {
+        let address = serve_redis(store);
+        let [mut patient, mut gone] = [(); 2].map(|()| Client::connect(address));
+        for client in [&mut patient, &mut gone] {
+            assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
+        }
+        let [mut queued, mut queued_gone] = [(); 2].map(|()| Client::connect(address));
+        patient.send(SET);
+        queued.send(SET);
+        // The end lies behind more input than one read takes.
+        for client in [&mut gone, &mut queued_gone] {
+            client.send(&SET.repeat(2000));
+            client.0.shutdown(Shutdown::Write).unwrap();
+        }
+        fake.stall(STALL);
+        for client in [&mut gone, &mut queued_gone] {
+            assert_eq!(client.receive().await, "");
+        }
+        for client in [&mut patient, &mut queued] {
+            assert_eq!(client.receive().await, "+OK\r\n");
+            assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
+        }
+        assert_eq!(requests(fake), 2);
     });
 }
 
@@ -165,7 +205,7 @@ fn first_input_long_after_a_stall_is_fresh() {
 }
 
 #[test]
-fn running_command_is_answered_and_those_behind_it_never_start() {
+fn running_command_is_answered_after_a_long_stall_and_those_behind_it_never_start() {
     for waiting in ["", "SET a 2\r\n", "MULTI\r\nSET c 1\r\nEXEC\r\n"] {
         run(async |store, fake| {
             let mut client = Client::connect(serve_redis(store));
@@ -177,7 +217,7 @@ fn running_command_is_answered_and_those_behind_it_never_start() {
             client.send(waiting);
             let sent_bytes = (2 * SET.len() + waiting.len()) as u64;
             until(|| store.metrics().total(|totals| &totals.input_bytes) == sent_bytes).await;
-            fake.stall(STALL);
+            fake.stall(LONG_STALL);
             store.sockets().detector().heartbeat();
             // The first key becomes free while the connection still awaits the second.
             for _ in 0..2 {
@@ -195,20 +235,23 @@ fn running_command_is_answered_and_those_behind_it_never_start() {
 }
 
 #[test]
-fn request_that_waited_for_admission_does_not_start() {
-    run(async |store, fake| {
-        let mut client = Client::connect(serve_redis(store));
-        fake.is_holding.set(true);
-        client.send("SET a 1\r\nSET b 1\r\nSET c 1\r\nSET d 1\r\nSET e 1\r\n");
-        until(|| requests(fake) == store.config().requests_max).await;
-        fake.stall(STALL);
-        fake.release();
-        let mut replies = String::new();
-        while replies.lines().count() < 5 {
-            replies += &client.receive().await;
-        }
-        assert_eq!(requests(fake), store.config().requests_max);
-    });
+fn request_that_waited_for_admission_starts_only_after_a_brief_stall_for_a_connected_client() {
+    for (stall, has_left, starts) in [(STALL, false, true), (STALL, true, false), (LONG_STALL, false, false)]
+    {
+        run(async |store, fake| {
+            let mut client = Client::connect(serve_redis(store));
+            fake.is_holding.set(true);
+            client.send("SET a 1\r\nSET b 1\r\nSET c 1\r\nSET d 1\r\nSET e 1\r\n");
+            until(|| requests(fake) == store.config().requests_max).await;
+            if has_left {
+                client.0.shutdown(Shutdown::Write).unwrap();
+            }
+            fake.stall(stall);
+            fake.release();
+            assert_eq!(client.lines(5).await == ["+OK"; 5], starts, "{stall:?} {has_left}");
+            assert_eq!(requests(fake), store.config().requests_max + usize::from(starts));
+        });
+    }
 }
 
 #[test]

@@ -12,11 +12,12 @@ use super::delivery::{RequestStart, StoreDelivery};
 use super::large_reads::KeyReads;
 use super::{Store, StoreError};
 use crate::cause::Cause;
+use crate::stalls::DEPARTURE_WAIT;
 use anser_model::ring::Permission;
 use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryRoute, RetryStep};
+use anser_proto::drivers::retry::{Attempt, OpError, RetryDriver, RetryRoute, RetryStep};
 use anser_proto::{Body, Envelope, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -99,7 +100,10 @@ impl Store {
                     admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
                     asking_time = next_asking_time(driver, has_timed_out, asking_time, timeout);
                     let usual_time = persistence_time.saturating_sub(elapsed).min(timeout);
-                    let time = if is_awaited { asking_time } else { usual_time };
+                    // A stall has used up the time in which the outcome would have been learned.
+                    let is_renewed =
+                        !is_awaited && Box::pin(self.is_awaited_after_stall(&delivery, &error)).await;
+                    let time = if is_awaited || is_renewed { asking_time } else { usual_time };
                     if !driver.prolong(time, elapsed) {
                         return Err(self.diagnose(delivery.error(error), has_timed_out));
                     }
@@ -107,6 +111,29 @@ impl Store {
             }
             now = node.tick();
         }
+    }
+
+    /// Whether a brief stall has just ended. If so, it waits until the connections know whether their clients
+    /// have left.
+    pub(crate) async fn outwait_stall(&self) -> bool {
+        let detector = self.0.sockets.detector();
+        if !detector.is_recovering() {
+            return false;
+        }
+        let stall_end = detector.last_end();
+        tokio::time::sleep(DEPARTURE_WAIT).await;
+        // A second stall has left the connections no time.
+        if detector.last_end() != stall_end {
+            tokio::time::sleep(DEPARTURE_WAIT).await;
+        }
+        detector.was_brief()
+    }
+
+    /// Whether a linearizable write is in doubt just after a brief stall, and its client is still connected.
+    async fn is_awaited_after_stall(&self, delivery: &StoreDelivery<'_>, error: &OpError) -> bool {
+        let Some(persistence) = delivery.persistence else { return false };
+        let is_in_doubt = error.maybe_applied && delivery.is_write && delivery.keyspace.is_linearizable;
+        is_in_doubt && persistence.is_awaited() && self.outwait_stall().await && persistence.is_awaited()
     }
 
     /// The start of a request, which is now unless it has had a first attempt; and the time since then.

@@ -114,7 +114,9 @@ impl Session {
         commands: &[Command],
         is_awaited: Option<&dyn Fn() -> bool>,
     ) -> RequestResult {
-        let result = self.store().resume(request.of(key, commands), first, failure, is_awaited).await;
+        let has_client = || !self.parted.is_cancelled();
+        let result =
+            self.store().resume(request.of(key, commands), first, failure, is_awaited, &has_client).await;
         self.record_result(&request, result, Instant::now())
     }
 

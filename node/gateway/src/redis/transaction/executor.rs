@@ -48,10 +48,12 @@ impl Block<'_> {
     async fn commit(&self) -> Result<Vec<Frame>, Frame> {
         let outline = self.outline().map_err(|error| failed(error.into()))?;
         let mut finding = Finding::Nothing;
-        // No finding leads back to an earlier choice, so the third attempt is the last.
+        // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall.
         loop {
+            let choice = choose(&outline, finding);
+            let is_atomic = !matches!(choice, CommitChoice::PerKey(_));
             // Transactions are boxed, since their state would enlarge the future of every block.
-            let ending = match choose(&outline, finding) {
+            let ending = match choice {
                 CommitChoice::OnePlan => {
                     replies(commit::on_key(&self.plan(), self.queued.keys.first()).await)
                 }
@@ -62,6 +64,11 @@ impl Block<'_> {
                 CommitChoice::TryTransaction => Box::pin(self.try_transaction(&outline)).await,
                 CommitChoice::PerKey(division) => self.try_per_key(division).await,
             };
+            let is_temporary =
+                matches!(&ending, Err(Frame::Error(error)) if error.class == ErrorClass::Unavailable);
+            if is_atomic && is_temporary && Box::pin(self.session.restart_after_stall()).await.is_some() {
+                continue;
+            }
             match ending? {
                 BlockEnding::Replies(frames) => return Ok(frames),
                 BlockEnding::Found(found) => finding = found,

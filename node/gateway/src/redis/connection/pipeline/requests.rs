@@ -26,6 +26,20 @@ pub(super) struct CommandGroup {
     pub origins: Vec<Origin>,
 }
 
+impl CommandGroup {
+    /// Ends the request with `result`, unless a stall has made it fail.
+    async fn finish(self, session: &Session, mut result: Result<Vec<Reply>, StoreError>) -> Finished {
+        if result.is_err() {
+            let attempt = async |start_by| {
+                session.execute_in_order(self.key.clone(), self.commands.clone(), start_by, None).await
+            };
+            // Boxed, so that it does not enlarge the future of every request.
+            result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+        }
+        Finished::Request { group: self, result }
+    }
+}
+
 /// The requests that await the reply to their first attempt.
 #[derive(Default)]
 pub(super) struct SentRequests {
@@ -76,7 +90,7 @@ impl Pipeline {
         self.tasks.push(async move {
             let result =
                 session.execute_in_order(group.key.clone(), group.commands.clone(), start_by, None).await;
-            Finished::Request { group, result }
+            group.finish(&session, result).await
         });
     }
 
@@ -106,7 +120,7 @@ impl Pipeline {
             let session = self.session.clone();
             self.tasks.push(async move {
                 let result = session.resume(sent, *failure, &group.key, &group.commands, None).await;
-                Finished::Request { group, result }
+                group.finish(&session, result).await
             });
         }
         self.tasks.poll(cx)

@@ -3,6 +3,7 @@
 mod in_doubt;
 mod long_writes;
 mod pipelines;
+mod stalls;
 
 use super::replicas::Replicas;
 use super::{Client, Setup, is_error, request};

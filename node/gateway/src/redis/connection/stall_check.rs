@@ -1,0 +1,66 @@
+//! Decides whether the commands that have waited through a [stall](crate::stalls) may start.
+//!
+//! A client that has given up has closed its connection, but that end arrives behind all its input. The
+//! connection therefore starts nothing, and reads until the input pauses or ends.
+//!
+//! Invariant (I-365): such a command starts only after a brief stall, and only if the input has not ended.
+
+use super::RedisConnection;
+use crate::metrics::CloseReason;
+use crate::stalls::DEPARTURE_WAIT;
+use anser_proto::Tick;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
+
+/// Further input prolongs a check up to this time. A shared connection may never pause for long.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(1);
+/// More than the socket buffers of both ends hold, so a client that sends this much has outlasted the stall.
+const CHECKED_BYTES_MAX: usize = 16 << 20;
+
+/// The wait for the end of the input.
+pub(super) struct StallCheck {
+    stall_end: Tick,
+    started: Instant,
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
+    /// Whether commands that were read before a stall have not started.
+    pub(super) fn has_stalled_commands(&self) -> bool {
+        (self.has_further_commands() || !self.pipeline.is_idle())
+            && self.input_watch.has_stalled_since_read()
+            && (self.has_further_commands() || self.pipeline.has_waiting_commands())
+    }
+
+    /// Whether the check needs more input.
+    pub(super) fn is_seeking_end(&self) -> bool {
+        self.stall_check.is_some() && self.socket.input.len() < CHECKED_BYTES_MAX
+    }
+
+    /// When the check ends, unless more input arrives.
+    pub(super) fn stall_check_deadline(&self) -> Option<Instant> {
+        let started = self.stall_check.as_ref()?.started;
+        Some((self.socket.arrival.max(started) + DEPARTURE_WAIT).min(started + CHECK_TIME_MAX))
+    }
+
+    /// Begins, continues or ends the check.
+    #[cold]
+    pub(super) fn check_after_stall(&mut self) {
+        let detector = self.session.store().sockets().detector();
+        let stall_end = detector.last_end();
+        if self.closing.is_some() || self.socket.is_end_known() || !detector.was_brief() {
+            self.stall_check = None;
+            self.closing.get_or_insert(CloseReason::Stall);
+            return self.pipeline.halt();
+        }
+        if self.stall_check.as_ref().is_none_or(|check| check.stall_end != stall_end) {
+            self.stall_check = Some(Box::new(StallCheck { stall_end, started: Instant::now() }));
+        }
+        let is_due = self.stall_check_deadline().is_some_and(|deadline| deadline <= Instant::now());
+        let has_seen_all = self.socket.pause().is_some() || !self.is_seeking_end();
+        if is_due && has_seen_all && self.input_watch.renew(stall_end) {
+            self.stall_check = None;
+            self.session.waits.restart();
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Repeats the commands that a brief [stall](crate::stalls) has made fail, since Redis would answer them late.
+//!
+//! Invariant (I-365): only a command without effect is repeated, and only while its client is connected.
+
+use super::session::Session;
+use crate::store::StoreError;
+use tokio::time::Instant;
+
+impl Session {
+    /// After a temporary failure, returns the latest start of another attempt, if a stall explains the failure.
+    pub(crate) async fn restart_after_stall(&self) -> Option<Instant> {
+        if !self.store().outwait_stall().await || !self.is_known_connected() {
+            return None;
+        }
+        self.waits.restart();
+        Some(self.waits.start_by(Instant::now()))
+    }
+
+    /// Replaces a failed `result` with that of further attempts, as long as a stall explains each error.
+    pub(crate) async fn repeat_after_stall<T>(
+        &self,
+        mut result: Result<T, StoreError>,
+        mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        while result.as_ref().is_err_and(StoreError::is_temporary)
+            && let Some(start_by) = self.restart_after_stall().await
+        {
+            result = attempt(start_by).await;
+        }
+        result
+    }
+}

@@ -1,0 +1,67 @@
+//! Commands that are running when their node stalls (I-365). An outage stands for the time that passes.
+
+use super::{Onset, is_error, run, send};
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::time::sleep;
+
+const STALL: Duration = Duration::from_secs(12);
+
+/// Commands that each add one item to the list `done`, with their number of replies.
+const WRITES: [(&str, usize); 5] = [
+    ("RPUSH done job\n", 1),
+    ("RENAME jobs done\n", 1),
+    ("RPOPLPUSH jobs done\n", 1),
+    ("BRPOPLPUSH jobs done 0\n", 1),
+    ("MULTI\nSET state done\nRPUSH done job\nEXEC\n", 4),
+];
+
+#[test]
+fn running_write_outlasts_a_brief_stall_and_takes_effect_once() {
+    for (input, replies) in WRITES {
+        for onset in [Onset::LostRequest, Onset::LostReply] {
+            run(async |client, other, outage| {
+                client.run("RPUSH jobs job").await;
+                outage.begin(onset, STALL.as_secs());
+                send(client, input).await;
+                sleep(Duration::from_millis(1)).await;
+                client.fake.stall(STALL);
+                for _ in 0..replies {
+                    let reply = client.read().await;
+                    assert!(!reply.is_error(), "{input}: {reply:?}");
+                }
+                assert_eq!(other.run("LLEN done").await, Frame::Integer(1), "{input}");
+            });
+        }
+    }
+}
+
+#[test]
+fn running_write_is_not_repeated_for_a_client_that_has_left() {
+    for (input, _) in WRITES {
+        run(async |client, other, outage| {
+            client.run("RPUSH jobs job").await;
+            outage.begin(Onset::LostRequest, STALL.as_secs());
+            send(client, input).await;
+            sleep(Duration::from_millis(1)).await;
+            client.stream.shutdown().await.unwrap();
+            client.fake.stall(STALL);
+            sleep(2 * STALL).await;
+            assert_eq!(other.run("LLEN done").await, Frame::Integer(0), "{input}");
+        });
+    }
+}
+
+#[test]
+fn running_read_outlasts_only_a_brief_stall() {
+    for (stall, fails) in [(STALL, false), (3 * STALL, true)] {
+        run(async |client, _, outage| {
+            outage.begin(Onset::LostRequest, STALL.as_secs());
+            send(client, "GET state\n").await;
+            sleep(Duration::from_millis(1)).await;
+            client.fake.stall(stall);
+            assert_eq!(is_error(&client.read().await, ""), fails, "{stall:?}");
+        });
+    }
+}
