@@ -2,6 +2,8 @@
 //!
 //! Invariant: no step sees the rejection of a limit.
 
+mod growth;
+
 use crate::changes::{
     CommandEffect, DELETE, WorkspaceChanges, join_pushes, overwrite, postpone_expiry, replayable,
 };

@@ -42,6 +42,8 @@ const OVERTAKEN: &str = "another client may have written one of the script's und
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Commit,
+    /// Disk space is low, so it commits only if it turns out to be a [move](Workspace::is_move_since).
+    Move,
     /// Its writes are discarded.
     Rehearsal,
 }
@@ -62,10 +64,18 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let session = plan.session;
     let mut listing = CallListing::new(session);
     let mut deadline = Deadline::new(session, plan.start_by);
+    let mut purpose = Purpose::Commit;
     // The listing limits the number of its extensions, and the deadline that of the waits.
     loop {
+        let submitted = submit(plan, purpose, &listing.keys, deadline.start_by()).await;
+        // Only now is the call measured, so that it costs nothing while the disks have room.
+        if purpose == Purpose::Commit && matches!(submitted, Err(Failure::Store(StoreError::DiskFull))) {
+            purpose = Purpose::Move;
+            deadline.extend();
+            continue;
+        }
         // The batch confirms the undone evaluation too. A pattern from a wrong guess could match every key.
-        let patterns = match submit(plan, Purpose::Commit, &listing.keys, deadline.start_by()).await? {
+        let patterns = match submitted? {
             PlanEnding::Complete(verdict) => return Ok(verdict),
             PlanEnding::Rehearsed(_) => return Err(unexpected_reply().into()),
             PlanEnding::Unlisted(patterns) => patterns,
@@ -108,7 +118,7 @@ async fn submit(
     if started >= start_by {
         return Err(StoreError::WaitedTooLong.into());
     }
-    if purpose == Purpose::Commit && session.is_backlogged.get() {
+    if purpose != Purpose::Rehearsal && session.is_backlogged.get() {
         return Err(outcome::unread_replies().into());
     }
     check_named_keys(plan).map_err(Failure::TooLarge)?;
@@ -117,7 +127,8 @@ async fn submit(
         caller: session.caller()?,
         ending: session.ending.clone(),
         parted: plan.give_up().clone(),
-        is_move: matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element()),
+        is_move: purpose == Purpose::Move
+            || matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element()),
         is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
         is_final: plan.is_final,
         give_way: plan.may_give_way.then(|| session.give_way_signal()).flatten(),
@@ -243,6 +254,7 @@ async fn evaluate(
     if purpose == Purpose::Rehearsal {
         fork.limit_edits(plan.session.certain_edit_limits());
     }
+    let before = (purpose == Purpose::Move).then(|| Box::new(fork.clone()));
     let result = run(plan, &mut fork).await;
     let unlisted = fork.unlisted();
     // Even a failure may follow from an incomplete listing.
@@ -258,6 +270,9 @@ async fn evaluate(
             Verdict::WatchFailed => PlanEnding::Complete(verdict),
         });
         return (Evaluated::Undone, ending);
+    }
+    if result.is_ok() && before.is_some_and(|before| !fork.is_move_since(&before)) {
+        return (Evaluated::Undone, Err(StoreError::DiskFull.into()));
     }
     match result.and_then(|verdict| claim_undeclared_keys(plan, &fork, verdict)) {
         Ok(complete @ PlanEnding::Complete(_)) => (Evaluated::Completed(Box::new(fork)), Ok(complete)),

@@ -1,10 +1,14 @@
 //! Which blocks are transactions with `multi = "auto"`, and which run per key.
 
+use super::threads::{Fault, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
 use anser_model::types::operation::{COMMANDS_MAX, TransactionCommand};
 use anser_proto::Version;
-use anser_proto::client::ClientRequest;
+use anser_proto::client::{ClientRequest, Failure};
+use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
+use std::cell::Cell;
+use std::rc::Rc;
 
 /// The steps of transactions since the last call.
 fn steps(client: &Client<'_>) -> Vec<TransactionCommand> {
@@ -45,6 +49,25 @@ fn block_on_several_keys_is_a_transaction_by_default() {
     for setup in [Setup::real(false), Setup::per_key(true)] {
         setup.run(async |client| assert!(!is_transaction(client, increments(2)).await));
     }
+}
+
+#[test]
+fn full_disks_refuse_only_the_calls_that_do_more_than_move_data() {
+    let is_full = Rc::new(Cell::new(false));
+    let lacks_room = is_full.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        (lacks_room.get() && execute.request.adds_data()).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("RPUSH waiting a b").await;
+        is_full.set(true);
+        assert_eq!(client.run("RENAME waiting jobs").await, Frame::OK);
+        let take = ["RPOPLPUSH jobs active", "HSET job started now"].map(request);
+        assert_eq!(client.exec(take).await, Frame::Array(vec![Frame::bulk("b"), Frame::Integer(1)]));
+        let add = ["HSET new state queued", "LPUSH jobs new"].map(request);
+        assert!(is_error(&client.exec(add).await, "OOM"));
+        assert_eq!(client.run("LLEN jobs").await, Frame::Integer(1));
+    });
 }
 
 #[test]
