@@ -8,6 +8,7 @@ mod process;
 mod program;
 mod requests;
 mod script;
+mod stalls;
 mod workers;
 
 pub(crate) use process::Process;

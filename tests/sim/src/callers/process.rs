@@ -3,6 +3,7 @@
 use super::Record;
 use super::program::{CallProgram, number_of};
 use super::requests::{Wiring, confirm, send_all, sleep};
+use super::stalls;
 use super::workers;
 use crate::oracle::job_queues::QueueIntent;
 use crate::oracle::ledgers::{CallFate, CallHistory, LEDGERS, WatchedLedger, ledger_key};
@@ -337,8 +338,10 @@ impl BatchHost for Gateway {
     }
 
     async fn send(&self, parts: Vec<Part>, timeout: Duration) -> Vec<Result<Vec<Reply>, PartError<OpError>>> {
+        stalls::before_wave(&self.wiring, &parts).await;
         let sent_ms = self.wiring.borrow().now.wall_ms;
         let results = send_all(&self.wiring, parts.clone(), timeout).await;
+        stalls::after_wave(&self.wiring, &parts).await;
         let answered =
             parts.iter().zip(&results).filter_map(|(part, result)| Some((part, result.as_ref().ok()?)));
         for (part, replies) in answered {

@@ -14,6 +14,8 @@ use anser_model::types::operation::{Command, End, ListCommand, Reply};
 const STEPS_MAX: usize = 3;
 /// A program that can meet a limit does so if its last length is a multiple of this.
 const LIMIT_PERIOD: usize = 3;
+/// One in this many programs has the pattern of write skew.
+const SKEW_PERIOD: u64 = 6;
 
 #[derive(Clone, Copy, Debug)]
 enum Action {
@@ -45,6 +47,9 @@ pub(crate) struct CallProgram {
 impl CallProgram {
     /// Draws a program. Most begin with the ledger `hot`, so that they share batches.
     pub fn random(hot: usize, rng: &mut SimRng) -> CallProgram {
+        if rng.below(SKEW_PERIOD) == 0 {
+            return CallProgram::skewed(rng);
+        }
         let is_read_only = rng.below(4) == 0;
         let count = 1 + rng.index(STEPS_MAX).min(rng.index(2 * STEPS_MAX));
         let step = |position| Step {
@@ -60,6 +65,18 @@ impl CallProgram {
         let steps = (0..count).map(step).collect();
         let unused = (rng.below(8) == 0).then(|| rng.index(LEDGERS));
         CallProgram { steps, unused, can_meet_limit: rng.below(10) == 0, ..CallProgram::default() }
+    }
+
+    /// Draws a program that only reads one ledger, and appends to one or two others. Two of them would show
+    /// write skew, unless the reads of one see the other.
+    fn skewed(rng: &mut SimRng) -> CallProgram {
+        let read = rng.index(LEDGERS);
+        let written = read + 1 + rng.index(LEDGERS - 2);
+        let actions = [(read, Action::Read), (written, Action::Append), (written + 1, Action::Append)];
+        let count = 2 + rng.index(2);
+        let step =
+            |(ledger, action)| Step { ledger: Some(ledger % LEDGERS), action, salt: rng.index(1 << 16) };
+        CallProgram { steps: actions.into_iter().take(count).map(step).collect(), ..CallProgram::default() }
     }
 
     /// Draws a program that uses no ledger.

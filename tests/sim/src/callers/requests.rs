@@ -132,7 +132,12 @@ impl Wiring {
     }
 
     pub(super) fn mishap(&mut self) -> bool {
-        !self.is_healed && self.rng.chance(MISHAPS)
+        self.fault(MISHAPS)
+    }
+
+    /// Draws an event with this probability per million, unless the faults have ended.
+    pub(super) fn fault(&mut self, probability: u64) -> bool {
+        !self.is_healed && self.rng.chance(probability)
     }
 
     /// Removes the confirmations that need a request now. The process is woken for the others.

@@ -69,4 +69,16 @@ mod tests {
         let calls = [call(1, 9, &[(0, 0, true), (1, 0, false)]), call(1, 9, &[(0, 0, false), (1, 0, true)])];
         assert!(check(&calls, &vec![vec![0], vec![1]]).is_err());
     }
+
+    /// Fekete et al., "A Read-Only Transaction Anomaly Under Snapshot Isolation" (2004).
+    #[test]
+    fn read_only_anomaly_is_found() {
+        let withdrawal = call(1, 9, &[(0, 0, true), (1, 0, false)]);
+        let deposit = call(1, 9, &[(1, 0, true)]);
+        let report = call(1, 9, &[(0, 0, false), (1, 1, false)]);
+        let calls = [withdrawal, deposit, report];
+        let ledgers = vec![vec![0], vec![1]];
+        assert_eq!(check(&calls[..2], &ledgers), Ok(()));
+        assert!(check(&calls, &ledgers).is_err());
+    }
 }
