@@ -13,5 +13,5 @@ mod send;
 pub(crate) mod site_return;
 mod site_route;
 pub(crate) mod trace;
-mod transaction;
+pub(crate) mod transaction;
 mod typed;

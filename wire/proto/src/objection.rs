@@ -48,7 +48,7 @@ pub enum Objection {
     #[error("the request is no valid step of a snapshot")]
     InvalidSnapshot,
     /// The request has an extension, and some member lacks [`KeptReplies`](crate::Capability::KeptReplies).
-    /// Its sender repeats it without one.
+    /// Its sender repeats it without one. The renewal of a lease is refused in the same way.
     #[error("the request needs release 0.7.0 on every member; finish the upgrade of the cluster")]
     ExtensionUnsupported,
     /// A read needs a replica that has a hole over the key, and too few sources are left to fill that hole.

@@ -47,8 +47,12 @@ impl Validated {
     ) -> Result<Validated, Failure> {
         check_transaction(&execute.request)?;
         // A forwarding coordinator has checked this, and may have learned of the upgrade before this one.
-        let may_extend = from == Role::Coordinator || view.protocol.supports(Capability::KeptReplies);
+        let allows = |capability| from == Role::Coordinator || view.protocol.supports(capability);
+        let may_extend = allows(Capability::KeptReplies);
         if execute.request.extension.is_some() && !may_extend {
+            return Err(Objection::ExtensionUnsupported.into());
+        }
+        if !allows(Capability::LargeTransactions) && execute.request.is_renewal() {
             return Err(Objection::ExtensionUnsupported.into());
         }
         if execute.request.confirmations().len() > CONFIRMATIONS_MAX {

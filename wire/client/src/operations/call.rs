@@ -227,10 +227,10 @@ impl<'a> NodeAttempt<'a> {
         let NodeAttempt { shared, peer, .. } = *self;
         // An older node could not decode the request, which would leave its outcome unknown.
         if let ClientRequest::Execute(execute) = &request
-            && execute.request.extension.is_some()
+            && let Some(capability) = needed_capability(&execute.request)
         {
             match peer.version_within(&shared.endpoint, self.slice).await {
-                Some(version) if version.supports(Capability::KeptReplies) => {}
+                Some(version) if version.supports(capability) => {}
                 Some(_) => return Attempt::Denied(Objection::ExtensionUnsupported.into()),
                 None => return Attempt::NotSent,
             }
@@ -314,6 +314,14 @@ impl Drop for PendingAttempt<'_> {
             self.shared.wake_monitor.notify_one();
         }
     }
+}
+
+/// The capability without which a node cannot decode a request, if any.
+fn needed_capability(request: &Request) -> Option<Capability> {
+    if request.extension.is_some() {
+        return Some(Capability::KeptReplies);
+    }
+    request.is_renewal().then_some(Capability::LargeTransactions)
 }
 
 #[cfg(test)]

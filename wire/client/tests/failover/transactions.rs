@@ -4,12 +4,13 @@ use crate::nodes::Nodes;
 use crate::updates::executed;
 use crate::{SHORT, counter};
 use anser_client::Error;
-use anser_model::types::operation::{Reply, TransactionCommand};
+use anser_model::types::operation::{Command, Reply, TransactionCommand};
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// Runs a transaction against nodes that ignore the step `lost`. Returns its error, and the steps seen.
 async fn fail(lost: &'static str) -> (Error, Vec<&'static str>) {
@@ -57,6 +58,50 @@ async fn write_keys(nodes: &Nodes, count: usize) -> Result<(), Error> {
         Ok(())
     });
     running.await
+}
+
+/// Reads enough keys for a lease of a second, pauses, and then writes a further key. The nodes answer the
+/// first renewal with `renewal`. Returns the numbers of runs, renewals and commits.
+async fn run_slowly(versions: &'static [Version], renewal: Reply) -> [usize; 3] {
+    let nodes = Nodes::start_as(3, versions, |_| {});
+    let (renewals, next_renewal) = counter();
+    let (commits, next_commit) = counter();
+    nodes.script_others(move |request| {
+        let ClientRequest::Execute(execute) = request else { return None };
+        match (execute.request.transaction()?, execute.request.commands.get(1)) {
+            (TransactionCommand::Renew { .. }, _) if next_renewal() == 0 => executed(vec![renewal.clone()]),
+            (TransactionCommand::Commit { .. }, _) => {
+                next_commit();
+                succeed(request)
+            }
+            (_, Some(Command::Get)) => executed(vec![Reply::Done, Reply::Value(None)]),
+            _ => succeed(request),
+        }
+    });
+    let keyspace = nodes.client("client").await.unwrap().keyspace("default");
+    let keyspace = keyspace.with_timeout(Duration::from_secs(60));
+    let mut runs = 0;
+    let running = keyspace.transaction(|tx| {
+        runs += 1;
+        async move {
+            tx.get_many((0..800).map(|number| format!("k{number}"))).await?;
+            tokio::time::sleep(Duration::from_millis(300)).await;
+            tx.put("further", "v").await
+        }
+    });
+    running.await.unwrap();
+    [runs, renewals.load(Ordering::Relaxed) as usize, commits.load(Ordering::Relaxed) as usize]
+}
+
+#[tokio::test]
+async fn large_transaction_renews_its_lease_unless_its_nodes_are_older() {
+    assert!(matches!(run_slowly(&[Version::NEWEST], Reply::Done).await, [1, (1..), 1]));
+    assert_eq!(run_slowly(&[Version::OLDEST], Reply::Done).await, [1, 0, 1]);
+}
+
+#[tokio::test]
+async fn run_that_has_lost_its_lease_restarts_without_a_commit() {
+    assert!(matches!(run_slowly(&[Version::NEWEST], Reply::Aborted).await, [2, (1..), 1]));
 }
 
 #[tokio::test]

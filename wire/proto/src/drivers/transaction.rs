@@ -13,12 +13,14 @@
 //! - After a `Commit` that may have been applied, nothing is released and the transaction never restarts.
 
 mod batch;
+mod lease;
 mod run;
 mod step;
 #[cfg(test)]
 mod tests;
 
 pub use batch::fitting;
+pub use lease::RunLease;
 pub use step::{DraftReplacement, Part, PartError, RunEnding, Step};
 
 use crate::consensus::limits::{KeyLimits, REPLY_BYTES_MAX, TransactionLimit};
@@ -102,6 +104,11 @@ impl<E: Clone> TransactionDriver<E> {
     /// The ID of the current run.
     pub fn id(&self) -> TransactionId {
         TransactionId::new(self.origin, self.restarts)
+    }
+
+    /// The primary of the current run, once it has been asked for its lock.
+    pub fn primary(&self) -> Option<&Key> {
+        self.run.primary.as_ref()
     }
 
     /// Makes the next leases long enough for this many keys.

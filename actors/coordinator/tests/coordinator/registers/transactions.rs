@@ -1,7 +1,9 @@
 //! The proposer's part in transactions: parking calls, resolving intents and finishing records.
 
 use super::*;
+use anser_machine::{Event, Fact};
 use anser_model::types::operation::{Age, Claim, TransactionCommand, TransactionId};
+use anser_proto::Version;
 use anser_proto::consensus::register::ExecuteReply;
 
 /// The transaction that holds the key. A lower number is older.
@@ -68,6 +70,15 @@ fn misplaced_step_is_refused() {
         request.request.commands = commands;
         assert_eq!(outcome(&bank.send(request)), Outcome::Failed(Failure::Declined(Objection::InvalidStep)));
     }
+}
+
+#[test]
+fn renewal_of_a_client_is_refused_before_protocol_7() {
+    let renew = || TransactionCommand::Renew { id: id(HOLDER), lease_ms: 1000, delays_gc: false }.into();
+    let mut bank = locked(None);
+    assert_eq!(bank.execute(renew()), Reply::Done);
+    bank.rig.handle(Event::Fact(Fact::ClusterProtocol(Version::SIX)));
+    assert_eq!(outcome(&bank.start(renew())), Outcome::Failed(Objection::ExtensionUnsupported.into()));
 }
 
 #[test]

@@ -76,6 +76,8 @@ pub struct Gateway {
     pub waves_before_departure: Cell<usize>,
     /// The number of peeks so far.
     pub peeks: Cell<usize>,
+    /// If set, the releases of commits wait here for their keys' next requests.
+    pub deferred: RefCell<Option<BTreeMap<Key, Command>>>,
     registers: RefCell<BTreeMap<Key, Register>>,
     /// The registers that peeks see, if they are stale.
     frozen: RefCell<Option<BTreeMap<Key, Register>>>,
@@ -323,6 +325,8 @@ impl Gateway {
             }
             _ if self.silent.get().is_some_and(|name| key.as_bytes() == name) => None,
             _ => {
+                let release = self.deferred.borrow_mut().as_mut().and_then(|deferred| deferred.remove(&key));
+                release.into_iter().for_each(|release| _ = self.propose(&key, vec![release]));
                 let replies = self.propose(&key, commands)?;
                 self.finish_records(&key);
                 Some(replies)
@@ -335,10 +339,11 @@ impl Gateway {
         let records = self.registers.borrow()[primary].accepted().unwrap().records().to_vec();
         for record in records {
             for secondary in &record.secondaries {
-                self.propose(
-                    secondary,
-                    vec![TransactionCommand::Release { id: record.id, commits: true }.into()],
-                );
+                let release = TransactionCommand::Release { id: record.id, commits: true }.into();
+                match self.deferred.borrow_mut().as_mut() {
+                    Some(deferred) => _ = deferred.insert(secondary.clone(), release),
+                    None => _ = self.propose(secondary, vec![release]),
+                }
             }
             self.propose(primary, vec![TransactionCommand::Forget { id: record.id }.into()]);
         }

@@ -127,6 +127,38 @@ fn transaction_never_reads_past_an_intent() {
     assert_ne!(gateway.outcomes(), [CONFIRMED]);
 }
 
+/// Two keys, of which `b` has the intent of a committed transaction.
+fn with_deferred_release() -> Gateway {
+    let gateway = with_values();
+    gateway.deferred.replace(Some(Default::default()));
+    gateway.run(&["block INCR a; INCR b"]);
+    gateway
+}
+
+#[test]
+fn key_with_a_deferred_release_is_read_or_written_without_a_lock() {
+    let gateway = with_deferred_release();
+    gateway.run_declaring("a", &["block INCR a; GET b"]);
+    assert_eq!(gateway.requests(), ["lock a", "inspect b", "commit a"]);
+
+    let gateway = with_deferred_release();
+    gateway.run(&["INCR b"]);
+    assert_eq!(gateway.requests(), ["apply b"]);
+    assert_eq!(gateway.replies(), integers([4]));
+}
+
+#[test]
+fn rehearsal_outlasts_the_release_of_its_primary_unless_the_lock_is_slow() {
+    for (wave_ms, is_repeated) in [(1, false), (100, true)] {
+        let gateway = with_deferred_release();
+        gateway.wave_ms.set(wave_ms);
+        gateway.peeks.set(0);
+        gateway.run(&["INCR b; INCR c"]);
+        assert_eq!(gateway.requests(), ["lock b", "replace c", "commit b"]);
+        assert_eq!(gateway.peeks.get() > 2, is_repeated, "{} peeks", gateway.peeks.get());
+    }
+}
+
 #[test]
 fn read_of_an_expired_value_takes_no_lock() {
     let gateway = with_values();

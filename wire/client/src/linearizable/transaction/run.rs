@@ -5,6 +5,7 @@
 
 use crate::error::{Error, Result, unexpected};
 use crate::handle::HandleCore;
+use crate::operations::transaction::TimedLease;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_proto::drivers::retry::OpError;
@@ -13,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct TransactionState {
     driver: TransactionDriver<OpError>,
+    lease: TimedLease,
     /// The keys that were read or written; `None` for an absent one.
     values: BTreeMap<Key, Option<Value>>,
     /// The last write of each key.
@@ -21,7 +23,12 @@ pub(super) struct TransactionState {
 
 impl TransactionState {
     pub fn new(driver: TransactionDriver<OpError>) -> TransactionState {
-        TransactionState { driver, values: BTreeMap::new(), writes: BTreeMap::new() }
+        TransactionState {
+            driver,
+            lease: TimedLease::new(),
+            values: BTreeMap::new(),
+            writes: BTreeMap::new(),
+        }
     }
 
     pub fn into_driver(self) -> TransactionDriver<OpError> {
@@ -48,7 +55,8 @@ impl TransactionState {
         let name = target.name()?;
         let missing: BTreeSet<&Key> = keys.iter().filter(|key| !self.values.contains_key(key)).collect();
         self.driver.stage(missing.iter().map(|&key| (key.clone(), Command::Get)).collect());
-        let staged = target.client.shared.drive(&mut self.driver, name, target.options.timeout).await;
+        let staged =
+            target.client.shared.drive(&mut self.driver, &mut self.lease, name, target.options.timeout).await;
         let replies = staged.map_err(|ending| Error::of_transaction(ending, name))?;
         for (key, reply) in missing.into_iter().zip(replies) {
             let entry = match reply {
@@ -69,7 +77,7 @@ impl TransactionState {
             self.writes.clear();
         }
         self.driver.commit(std::mem::take(&mut self.writes).into_iter().collect());
-        match shared.drive(&mut self.driver, name, target.options.timeout).await {
+        match shared.drive(&mut self.driver, &mut self.lease, name, target.options.timeout).await {
             Ok(replies) => Err(unexpected(&replies, true)),
             Err(ending) => Ok(ending),
         }

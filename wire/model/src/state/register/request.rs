@@ -116,6 +116,11 @@ impl Request {
         matches!(self.transaction(), Some(TransactionCommand::Release { .. }))
     }
 
+    /// Whether the request is a [`Renew`](TransactionCommand::Renew), which needs protocol 7.
+    pub fn is_renewal(&self) -> bool {
+        matches!(self.transaction(), Some(TransactionCommand::Renew { .. }))
+    }
+
     /// Whether the request adds data to the cluster, and so fails while too few replicas have disk space.
     pub fn adds_data(&self) -> bool {
         !self.is_move() && self.commands.iter().any(Command::stores_data)
