@@ -75,7 +75,8 @@ pub enum Capability {
     KeyspaceOptions,
     /// [Runs](crate::frame::run) of messages on the lanes between nodes.
     MessageRuns,
-    /// [`ReplicaReply::Hidden`](crate::replicate::ReplicaReply::Hidden).
+    /// [`ReplicaReply::Hidden`](crate::replicate::ReplicaReply::Hidden) and
+    /// [`Failure::Hidden`](crate::client::Failure::Hidden).
     HiddenWrites,
     /// [`PieceCommand::Inspect`](anser_model::types::operation::PieceCommand::Inspect).
     UnlockedReads,

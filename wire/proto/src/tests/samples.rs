@@ -234,6 +234,7 @@ fn failures() -> Vec<Failure> {
         Failure::NotAllowed,
         Failure::Unknown { acked: 1, needed: 2 },
         Failure::DiskFull,
+        Failure::Hidden { acked: 1, needed: 2 },
     ]
 }
 
