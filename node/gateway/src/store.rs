@@ -370,7 +370,7 @@ impl Store {
     }
 
     fn is_for_collection(commands: &[Command]) -> bool {
-        commands.iter().any(|command| command.may_list() || command.is_scattered())
+        commands.iter().any(Command::may_list) || bulk_writes::may_cause_backlog(commands)
     }
 
     /// Applies the rules for large reads and for bulk writes.
@@ -382,8 +382,8 @@ impl Store {
         start_by: Instant,
     ) -> Result<Executed, StoreError> {
         let StoreDelivery { keyspace, bytes, .. } = delivery;
-        let is_scattered = commands.iter().any(Command::is_scattered) && keyspace.is_linearizable;
-        if is_scattered && self.is_being_filled(keyspace, &key) {
+        let may_cause_backlog = keyspace.is_linearizable && bulk_writes::may_cause_backlog(&commands);
+        if may_cause_backlog && self.is_being_filled(keyspace, &key) {
             delivery.timeout = Some(BULK_TIMEOUT);
         }
         let reads: Vec<Command> = commands.iter().filter(|command| command.may_list()).cloned().collect();
@@ -402,7 +402,7 @@ impl Store {
         if let Some(read) = read {
             self.node_wide().large_reads.record(read, large_reads::listed_bytes(&executed.replies));
         }
-        if is_scattered {
+        if may_cause_backlog {
             self.node_wide().bulk_writes.record(keyspace.id, &key, bytes, &executed.replies);
         }
         Ok(executed)

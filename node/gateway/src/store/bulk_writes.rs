@@ -4,10 +4,11 @@
 //! seconds. That wait is backpressure, and must not end in an error. Not more time for every write, since a
 //! client library repeats a command whose reply is late.
 //!
-//! Deliberately absent: lists, whose flushes write few pages.
+//! The flush of a list or a stream writes few pages, but shares the replicas with those of other keys. Only
+//! large pushes can outpace it, so the others keep their usual timeout.
 
 use crate::lock::lock;
-use anser_model::types::operation::Reply;
+use anser_model::types::operation::{Command, Reply};
 use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
 use std::hash::BuildHasher;
@@ -22,8 +23,20 @@ const BULK_BYTES_MIN: usize = 256 << 10;
 const WINDOW: Duration = Duration::from_secs(10);
 /// Smaller requests are not counted, since they are too slow to cause a backlog.
 const REQUEST_BYTES_MIN: usize = 512;
+/// That size for a request that adds to a list or a stream.
+const PUSH_BYTES_MIN: usize = 64 << 10;
 /// The number of tracked keys. Beyond it, those that are not being filled are forgotten.
 const KEYS_MAX: usize = 1024;
+
+/// Whether requests like this one can outpace the flushes of their collection.
+pub(super) fn may_cause_backlog(commands: &[Command]) -> bool {
+    let mut edits = commands.iter().filter(|command| command.edits_elements());
+    let mut pushed_bytes = 0;
+    edits.any(|command| {
+        pushed_bytes += if command.stores_data() { command.payload_bytes() } else { 0 };
+        command.is_scattered() || pushed_bytes >= PUSH_BYTES_MIN
+    })
+}
 
 /// The recent writes, by the hash of their key. A collision only grants more time.
 #[derive(Default)]
@@ -39,7 +52,7 @@ impl BulkWrites {
     /// Counts a request with `bytes` of data, if it has added or removed elements. Rewriting the fields of a
     /// small map causes no backlog.
     pub(super) fn record(&self, keyspace: KeyspaceId, key: &Key, bytes: usize, replies: &[Reply]) {
-        if replies.iter().any(|reply| matches!(reply, Reply::Integer(1..))) {
+        if replies.iter().any(|reply| matches!(reply, Reply::Integer(1..) | Reply::Stream(_))) {
             self.record_growth(keyspace, key, bytes);
         }
     }
@@ -51,7 +64,7 @@ impl BulkWrites {
         }
     }
 
-    /// Whether the scattered writes to a key get [`BULK_TIMEOUT`].
+    /// Whether the writes to a key that [may cause a backlog](may_cause_backlog) get [`BULK_TIMEOUT`].
     pub(super) fn is_bulk(&self, keyspace: KeyspaceId, key: &Key) -> bool {
         let volumes = lock(&self.0);
         if volumes.is_empty() {

@@ -370,3 +370,21 @@ fn full_disk_protects_no_key() {
         assert_eq!(worker.read().await, Frame::Integer(1));
     });
 }
+
+#[test]
+fn only_large_pushes_outwait_the_backpressure_of_a_list_that_is_being_filled() {
+    run(async |loader, _, _| {
+        let large = format!("RPUSH large {}", "x".repeat(300_000));
+        assert_eq!(loader.run(&large).await, Frame::Integer(1));
+        let fake = loader.fake;
+        for (push, succeeds) in [(large.as_str(), true), ("RPUSH large small", false)] {
+            fake.is_holding.set(true);
+            let release = async {
+                sleep(Duration::from_secs(20)).await;
+                fake.release();
+            };
+            let (reply, ()) = tokio::join!(loader.run(push), release);
+            assert_eq!(!reply.is_error(), succeeds, "{reply:?}");
+        }
+    });
+}
