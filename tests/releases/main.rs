@@ -23,6 +23,7 @@ mod kept;
 mod options;
 mod pages;
 mod policy;
+mod queues;
 mod registers;
 mod repository;
 mod sdk;
