@@ -12,9 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// After a fault, a script continues to find further missing pages: for this many commands, or for as many as
-/// it has run before, so that a long walk needs few passes. Not for longer, since it gets arbitrary replies,
-/// and may loop forever on them.
+/// A script continues for this many commands after it has found a missing page, to find further ones. Not for
+/// longer, since it gets arbitrary replies, and may loop forever on them. While it finds some, it may run as
+/// many commands as before its first fault, so that a long walk needs few passes.
 const CALLS_AFTER_FAULT: usize = 1024;
 /// A script continues until it lacks the listings of this many patterns, so that one scan serves them all.
 const UNLISTED_MAX: usize = 256;
@@ -38,6 +38,8 @@ pub(crate) struct CallUsage {
     /// The commands that its scripts have run before the first fault.
     pub calls_before_fault: usize,
     calls_after_fault: usize,
+    /// The value of `calls_after_fault` when a command has last found a further missing page.
+    last_fault_at: usize,
 }
 
 impl CallFootprint {
@@ -63,8 +65,14 @@ impl CallFootprint {
     }
 
     pub(crate) fn add_faults(&self, key: &Key, faults: BTreeSet<PageRef>) {
-        if !faults.is_empty() {
-            self.usage().faults.entry(key.clone()).or_default().extend(faults);
+        if faults.is_empty() {
+            return;
+        }
+        let mut usage = self.usage();
+        let known = usage.faults.entry(key.clone()).or_default();
+        if !faults.is_subset(known) {
+            known.extend(faults);
+            usage.last_fault_at = usage.calls_after_fault;
         }
     }
 
@@ -76,7 +84,8 @@ impl CallFootprint {
             return Ok(());
         }
         usage.calls_after_fault += 1;
-        let calls_max = CALLS_AFTER_FAULT.max(usage.calls_before_fault);
+        let calls_max =
+            usage.calls_before_fault.clamp(CALLS_AFTER_FAULT, usage.last_fault_at + CALLS_AFTER_FAULT);
         if usage.calls_after_fault > calls_max { Err(Halt::Missing) } else { Ok(()) }
     }
 
@@ -121,5 +130,36 @@ impl CallFootprint {
 
     fn usage(&self) -> MutexGuard<'_, CallUsage> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use anser_model::types::pages::{FlushId, PageId};
+
+    const PAGE: PageRef =
+        PageRef { id: PageId { flush: FlushId([0; 3]), hash: [0; 16] }, height: 0, tuples: 1, bytes: 1 };
+
+    /// The commands that a script runs after its first fault, if it finds a new one at these commands.
+    fn calls_after_fault(calls_before: usize, finds_page: impl Fn(usize) -> bool) -> usize {
+        let footprint = CallFootprint::default();
+        (0..calls_before).for_each(|_| footprint.count_call().unwrap());
+        let mut name = 0;
+        let runs = |call: &usize| {
+            name += usize::from(finds_page(*call));
+            // A missing page of another key stands for any new one.
+            footprint.add_faults(&Key::new(format!("k{name}")).unwrap(), [PAGE].into());
+            footprint.count_call().is_ok()
+        };
+        (0..).take_while(runs).count()
+    }
+
+    #[test]
+    fn script_continues_after_a_fault_while_it_finds_further_ones() {
+        assert_eq!(calls_after_fault(10, |_| true), 1024);
+        assert_eq!(calls_after_fault(5000, |_| false), 1024);
+        assert_eq!(calls_after_fault(5000, |call| call == 1000), 2024);
+        assert_eq!(calls_after_fault(5000, |_| true), 5000);
     }
 }
