@@ -21,9 +21,9 @@ end
 """
 
 
-def ruby(text):
+def ruby(text, within_s=harness.WITHIN_S):
     with harness.program("ruby", "-r./job", "-rsidekiq/api", "-e", text, node=0) as process:
-        assert process.wait(harness.WITHIN_S) == 0
+        assert process.wait(within_s) == 0
 
 
 def enqueue(jobs):

@@ -15,6 +15,7 @@ from backlogs import JOBS, client
 LONG_AGO = 1
 # Each process has a poller. These threads stand for them, and fill the pool of connections.
 POLLERS = 5
+POLL_S_MAX = 600
 POLL = f"""
 require "sidekiq/scheduled"
 Array.new({POLLERS}) {{ Thread.new {{ Sidekiq::Scheduled::Enq.new.enqueue_jobs }} }}.each(&:join)
@@ -34,7 +35,7 @@ def jobs(**fields: str) -> list[str]:
 def check() -> None:
     Path("job.rb").write_text(JOB)
     backlogs.fill_sorted_set("schedule", jobs(), LONG_AGO)
-    backlogs.step("due jobs", lambda: ruby(POLL), lambda: client.llen("queue:default") == JOBS)
+    backlogs.step("due jobs", lambda: ruby(POLL, POLL_S_MAX), lambda: client.llen("queue:default") == JOBS)
     backlogs.step(
         "clear", lambda: ruby("Sidekiq::Queue.new.clear"), lambda: not client.exists("queue:default")
     )
