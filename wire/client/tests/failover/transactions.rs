@@ -90,7 +90,7 @@ async fn run_slowly(versions: &'static [Version], renewal: Reply) -> [usize; 3] 
         }
     });
     running.await.unwrap();
-    [runs, renewals.load(Ordering::Relaxed) as usize, commits.load(Ordering::Relaxed) as usize]
+    [runs, renewals.load(Ordering::Relaxed), commits.load(Ordering::Relaxed)]
 }
 
 #[tokio::test]
