@@ -216,33 +216,31 @@ fn source(plan: &Plan<'_>) -> Option<Key> {
 }
 
 /// The commands of an item, if it runs them all whatever its keys hold.
-fn fixed_commands(item: &Item) -> Option<Vec<(&Key, &Command)>> {
-    match item {
-        Item::Reply(_) => Some(Vec::new()),
+fn fixed_commands(item: &Item) -> Option<impl Iterator<Item = (&Key, &Command)>> {
+    let (single, parts): (_, &[(Key, Command)]) = match item {
+        Item::Reply(_) => (None, &[]),
         Item::Command(key, command) | Item::Step(KeyStep::Key { key, command, .. }) => {
-            Some(vec![(key, command)])
+            (Some((key, command)), &[])
         }
-        Item::Step(KeyStep::Keys { parts, .. }) => {
-            Some(parts.iter().map(|(key, command)| (key, command)).collect())
-        }
-        Item::Step(_) | Item::Script(_) => None,
-    }
+        Item::Step(KeyStep::Keys { parts, .. }) => (None, parts),
+        Item::Step(_) | Item::Script(_) => return None,
+    };
+    Some(single.into_iter().chain(parts.iter().map(|(key, command)| (key, command))))
 }
 
 /// The keys that a plan tries to write, in order, if it uses several keys whatever their values are.
 fn certain_writes(plan: &Plan<'_>) -> Vec<Key> {
-    let commands = Vec::from_iter(plan.items.iter().filter_map(fixed_commands).flatten());
-    let first = commands.first().map(|(key, _)| *key);
-    if commands.iter().all(|(key, _)| Some(*key) == first) {
+    let commands = || plan.items.iter().filter_map(fixed_commands).flatten();
+    let first = commands().next().map(|(key, _)| key);
+    if commands().all(|(key, _)| Some(key) == first) {
         return Vec::new();
     }
-    let writes = commands.into_iter().filter(|(_, command)| !command.is_read());
+    let writes = commands().filter(|(_, command)| !command.is_read());
     BTreeSet::from_iter(writes.map(|(key, _)| key)).into_iter().cloned().collect()
 }
 
 fn only_reads(item: &Item) -> bool {
-    let are_reads = |commands: Vec<(&Key, &Command)>| commands.iter().all(|(_, command)| command.is_read());
-    !item.may_write() || fixed_commands(item).is_some_and(are_reads)
+    !item.may_write() || fixed_commands(item).is_some_and(|mut all| all.all(|(_, command)| command.is_read()))
 }
 
 async fn evaluate(
