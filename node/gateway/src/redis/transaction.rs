@@ -91,7 +91,12 @@ pub(crate) fn is_queued(action: &Action) -> bool {
 
 /// `WATCH`. A failure keeps an earlier watch.
 pub(crate) async fn watch(session: &Session, keys: &[Key], start_by: Instant) -> Frame {
-    match add_watch(session, keys, start_by).await {
+    let attempt = async |start_by| add_watch(session, keys, start_by).await;
+    let mut result = attempt(start_by).await;
+    if result.is_err() {
+        result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+    }
+    match result {
         Ok(()) => Frame::OK,
         Err(error) => {
             session.has_failed_watch.set(true);
@@ -336,10 +341,12 @@ impl MultiBlock {
             Ok(requires_transaction) => requires_transaction,
             Err(why) => return aborted(&why),
         };
-        if session.store().may_have_abandoned_writes()
-            && let Err(error) = patience::outwait_abandoned(session, arrival).await
-        {
-            return error.frame();
+        if session.store().may_have_abandoned_writes() {
+            let result = patience::outwait_abandoned(session, arrival).await;
+            let again = async |_| patience::outwait_abandoned(session, arrival).await;
+            if let Err(error) = Box::pin(session.repeat_after_stall(result, again)).await {
+                return error.frame();
+            }
         }
         let allowance = pace::allowance(self.keys.len(), self.bytes);
         let only_watched = watched.keys().filter(|key| !self.keys.contains_key(*key));

@@ -16,8 +16,9 @@ const STALL_US: u64 = 2_000_000;
 /// A stall is brief up to this length. After a longer one, even a library that keeps its connection open has
 /// probably given up.
 const BRIEF_US_MAX: u64 = 30_000_000;
-/// For this long after a brief stall, it explains a timeout or a lack of replicas.
-const RECOVERY_MS: u64 = 5_000;
+/// For this long after a brief stall, it explains a timeout or a lack of replicas. The locks of a transaction
+/// that it has interrupted may first have to expire.
+const RECOVERY_MS: u64 = 10_000;
 /// After a stall, a connection learns within this time whether its client has closed it.
 pub(crate) const DEPARTURE_WAIT: Duration = Duration::from_millis(250);
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);

@@ -416,7 +416,8 @@ async fn outwait_abandoned(
     start_by: Instant,
 ) -> Result<(), StoreError> {
     if !is_blocking {
-        return session.outwait_abandoned_for_barrier(start_by).await;
+        let attempt = async |start_by| session.outwait_abandoned_for_barrier(start_by).await;
+        return session.repeat_after_stall(attempt(start_by).await, attempt).await;
     }
     // It waits as in an outage, since its worker might exit on an error.
     pop::note_outage(session, session.outwait_abandoned_patiently(start_by, OUTAGE_MAX)).await
