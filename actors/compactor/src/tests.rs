@@ -162,7 +162,7 @@ fn low_space_lowers_the_threshold_and_falls_back_to_pruning() {
     let report_space = |compactor: &mut Compactor, level, free_bytes| {
         compactor.handle(
             at(6000),
-            Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes })),
+            Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes, writable_bytes: 0 })),
             &mut Outbox::new(),
         );
     };

@@ -238,6 +238,8 @@ pub struct DiskSpace {
     /// Bytes that compaction may use: the space beyond the reserve or, while writes are refused, all but the
     /// last part of the reserve.
     pub free_bytes: u64,
+    /// Bytes that can be written before the level becomes [`SpaceLevel::Full`].
+    pub writable_bytes: u64,
 }
 
 /// Which writes the free disk space allows.
@@ -254,7 +256,7 @@ pub enum SpaceLevel {
 impl Default for DiskSpace {
     /// Assumes enough space until the disk has been measured.
     fn default() -> DiskSpace {
-        DiskSpace { level: SpaceLevel::Enough, free_bytes: u64::MAX }
+        DiskSpace { level: SpaceLevel::Enough, free_bytes: u64::MAX, writable_bytes: u64::MAX }
     }
 }
 

@@ -286,7 +286,7 @@ impl Bench {
     }
 
     pub fn set_space(&mut self, level: SpaceLevel) {
-        self.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0 })));
+        self.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes: 0, writable_bytes: 0 })));
     }
 
     pub fn change_ring(&mut self, ring: Record) {

@@ -372,7 +372,11 @@ fn batch_is_compared_again_after_a_lost_reply() {
 fn repair_status_reports_a_full_disk_until_it_has_space() {
     let (mut syncer, _) = comparing();
     for (level, is_full) in [(SpaceLevel::Low, true), (SpaceLevel::Full, true), (SpaceLevel::Enough, false)] {
-        let room = Event::Fact(Fact::DiskSpaceChanged(anser_machine::DiskSpace { level, free_bytes: 0 }));
+        let room = Event::Fact(Fact::DiskSpaceChanged(anser_machine::DiskSpace {
+            level,
+            free_bytes: 0,
+            writable_bytes: 0,
+        }));
         assert_eq!(repair(&mut syncer, 1, false, Some(room)).1.is_full, is_full);
     }
 }

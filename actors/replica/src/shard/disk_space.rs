@@ -11,8 +11,8 @@ const COMPACTION_BYTES_MIN: u64 = 64 << 20;
 /// room for work in flight: proposals that were made before their proposers knew of the shortage, and moves.
 /// Refusing one would also stop the removals from its key, since every later proposal includes it.
 const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
-/// That room grows to the space left to compaction divided by this number, since one proposal can be much
-/// larger. The space is measured again as it shrinks, so all shards together never take all of it.
+/// That room grows to the writable space divided by this number, since one proposal can be much larger. The
+/// space is measured again as it shrinks, so growth stops before the disk refuses removals too.
 const IN_FLIGHT_PARTS: u64 = 2;
 
 /// The effect of a write on disk space, which decides whether it is accepted while space is low.
@@ -35,6 +35,8 @@ pub(crate) struct ShardSpace {
     level: SpaceLevel,
     /// The bytes that compaction may use.
     free_bytes: u64,
+    /// The bytes that can be written before removals are refused too.
+    writable_bytes: u64,
     /// The next early flush. Only deletes are accepted at a low level, and they would take long to fill a
     /// memtable; compaction can reclaim space only once they are in SSTables.
     flush_due_at: Option<Tick>,
@@ -49,12 +51,14 @@ impl ShardSpace {
     pub const ENOUGH: ShardSpace = ShardSpace {
         level: SpaceLevel::Enough,
         free_bytes: u64::MAX,
+        writable_bytes: u64::MAX,
         flush_due_at: None,
         in_flight_bytes: 0,
         is_reported: false,
     };
     /// For a disk that has become read-only.
-    pub const NONE: ShardSpace = ShardSpace { level: SpaceLevel::Full, free_bytes: 0, ..ShardSpace::ENOUGH };
+    pub const NONE: ShardSpace =
+        ShardSpace { level: SpaceLevel::Full, free_bytes: 0, writable_bytes: 0, ..ShardSpace::ENOUGH };
 
     pub fn set(&mut self, now: Now, space: anser_machine::DiskSpace) {
         if space.level != self.level {
@@ -65,6 +69,7 @@ impl ShardSpace {
         }
         self.level = space.level;
         self.free_bytes = space.free_bytes;
+        self.writable_bytes = space.writable_bytes;
     }
 
     pub fn is_enough(&self) -> bool {
@@ -119,7 +124,7 @@ impl ShardSpace {
     }
 
     fn in_flight_bytes_max(&self) -> u64 {
-        IN_FLIGHT_BYTES_MIN.max(self.free_bytes / IN_FLIGHT_PARTS)
+        IN_FLIGHT_BYTES_MIN.max(self.writable_bytes / IN_FLIGHT_PARTS)
     }
 
     fn spares_compaction(&self, bytes: u64) -> bool {

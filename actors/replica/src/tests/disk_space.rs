@@ -11,7 +11,11 @@ const SPARE: u64 = 100 << 20;
 const VALUE_BYTES: usize = 100_000;
 
 fn set_low_space(bench: &mut Bench, free_bytes: u64) {
-    bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Low, free_bytes })));
+    bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace {
+        level: SpaceLevel::Low,
+        free_bytes,
+        writable_bytes: 0,
+    })));
 }
 
 /// `state` after node 2 has minted `write`.

@@ -34,7 +34,11 @@ fn a_read_only_disk_still_serves_durable_data() {
     assert_eq!(answers, [(read, gone)], "unsynced state is not returned");
 
     // Free space does not help until the store is reopened.
-    bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Enough, free_bytes: 9 })));
+    bench.step(Event::Fact(Fact::DiskSpaceChanged(DiskSpace {
+        level: SpaceLevel::Enough,
+        free_bytes: 9,
+        writable_bytes: 0,
+    })));
     assert_refused(bench.mint("old", write(3, "c", Supersedes::Nothing)), Refusal::DiskFull);
     assert!(bench.replica.shard.log.budget.is_unused());
 }

@@ -64,7 +64,7 @@ impl Rig {
 }
 
 fn free(free_bytes: u64) -> Fact {
-    Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Enough, free_bytes })
+    Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Enough, free_bytes, writable_bytes: 0 })
 }
 
 fn with_free_bytes(free_bytes: u64) -> RiskReport {
@@ -82,7 +82,10 @@ fn changed_report_is_sent_soon_and_an_unchanged_one_seldom() {
     assert_eq!(rig.step(3_000, None), [with_free_bytes(400)]);
     assert_eq!(rig.step(32_999, None), []);
     assert_eq!(rig.step(33_000, None), [with_free_bytes(400)]);
-    rig.fact(40_000, Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Low, free_bytes: 300 }));
+    rig.fact(
+        40_000,
+        Fact::DiskSpaceChanged(DiskSpace { level: SpaceLevel::Low, free_bytes: 300, writable_bytes: 0 }),
+    );
     assert_eq!(rig.step(41_000, None), [with_free_bytes(0)], "only compaction may use that space");
 }
 

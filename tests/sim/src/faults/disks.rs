@@ -54,7 +54,7 @@ pub(super) fn inject(cluster: &mut Cluster, kind: Kind, n: usize, rng: &mut SimR
             space::publish(
                 cluster,
                 n,
-                anser_machine::DiskSpace { level, free_bytes: rng.below(LOW_SPACE_BYTES) },
+                anser_machine::DiskSpace { level, free_bytes: rng.below(LOW_SPACE_BYTES), writable_bytes: 0 },
             );
             cluster.undo_after(rng.wait(8 * SECOND), Undo::LowDiskSpace(n));
         }

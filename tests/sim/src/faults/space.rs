@@ -16,7 +16,7 @@ const RESERVE_BYTES: u64 = 1 << 30;
 /// A low level, with either most of the reserve left or almost none.
 pub(crate) fn low(rng: &mut SimRng) -> DiskSpace {
     let free_bytes = if rng.chance(500_000) { RESERVE_BYTES } else { rng.below(LOW_SPACE_BYTES) };
-    DiskSpace { level: SpaceLevel::Low, free_bytes }
+    DiskSpace { level: SpaceLevel::Low, free_bytes, writable_bytes: free_bytes }
 }
 
 /// Publishes a disk space level on node `n`.

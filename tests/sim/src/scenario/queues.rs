@@ -67,7 +67,7 @@ impl Scenario {
     /// Reports a level of disk space on some nodes.
     pub(super) fn report_space(&mut self, level: &str, nodes: &[&str]) -> Result<(), String> {
         let disk_space = match level {
-            "low" => DiskSpace { level: SpaceLevel::Low, free_bytes: 0 },
+            "low" => DiskSpace { level: SpaceLevel::Low, free_bytes: 0, writable_bytes: 0 },
             "enough" => DiskSpace::default(),
             _ => return Err("expected one of: low, enough".into()),
         };

@@ -26,7 +26,7 @@ fn learn_of_shortage(bank: &mut Bank) {
 
 fn fill_local_disk(bank: &mut Bank) {
     bank.low.push(1);
-    let space = DiskSpace { level: SpaceLevel::Low, free_bytes: 0 };
+    let space = DiskSpace { level: SpaceLevel::Low, free_bytes: 0, writable_bytes: 0 };
     bank.rig.handle(Event::Fact(Fact::DiskSpaceChanged(space)));
 }
 

@@ -36,7 +36,11 @@ impl Bench {
 /// A replica whose space is low, with this much left for compaction.
 fn low(free_bytes: usize) -> Bench {
     let mut bench = empty();
-    let space = DiskSpace { level: SpaceLevel::Low, free_bytes: free_bytes as u64 };
+    let space = DiskSpace {
+        level: SpaceLevel::Low,
+        free_bytes: free_bytes as u64,
+        writable_bytes: free_bytes as u64,
+    };
     bench.step(Event::Fact(Fact::DiskSpaceChanged(space)));
     bench
 }
@@ -61,11 +65,19 @@ fn vote_reports_low_space_from_protocol_7() {
 }
 
 #[test]
-fn large_push_in_flight_is_accepted_if_it_leaves_compaction_half_of_its_space() {
+fn needed_proposal_grows_from_the_reserve() {
     assert_eq!(low(100 * MIB).space_refusal(accept(&sized(1, 10))), Some(Refusal::DiskFull));
     assert_eq!(low(70 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), None);
-    assert_eq!(low(11 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), None);
-    assert_eq!(low(9 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), Some(Refusal::DiskFull));
+}
+
+#[test]
+fn large_push_in_flight_is_accepted_if_it_leaves_half_of_the_writable_space() {
+    for (writable_bytes, expected) in [(11 << 20, None), (9 << 20, Some(Refusal::DiskFull))] {
+        let mut bench = empty();
+        let space = DiskSpace { level: SpaceLevel::Low, free_bytes: 0, writable_bytes };
+        bench.step(Event::Fact(Fact::DiskSpaceChanged(space)));
+        assert_eq!(bench.space_refusal(from_reserve(&sized(1, 5 * MIB))), expected);
+    }
 }
 
 #[test]

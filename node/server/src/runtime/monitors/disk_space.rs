@@ -63,7 +63,11 @@ fn assess(space: Space, reserve: u64, before: SpaceLevel) -> DiskSpace {
         SpaceLevel::Low => free.saturating_sub(sixteenths(COMPACTION_START_SIXTEENTHS, reserve)),
         SpaceLevel::Full => 0,
     };
-    DiskSpace { level, free_bytes }
+    let writable_bytes = match level {
+        SpaceLevel::Enough | SpaceLevel::Low => free.saturating_sub(sixteenths(DELETES_SIXTEENTHS, reserve)),
+        SpaceLevel::Full => 0,
+    };
+    DiskSpace { level, free_bytes, writable_bytes }
 }
 
 /// Publishes changes in disk space until the task is aborted. `reserve` is in bytes.
@@ -83,7 +87,9 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
         if room.level != published.level {
             log_level_change(&dir, space, reserve, room.level);
         }
-        let changed = room.free_bytes.abs_diff(published.free_bytes) > published.free_bytes / PUBLISH_DIVISOR;
+        let differs = |new: u64, old: u64| new.abs_diff(old) > old / PUBLISH_DIVISOR;
+        let changed = differs(room.free_bytes, published.free_bytes)
+            || differs(room.writable_bytes, published.writable_bytes);
         if room.level != published.level || changed {
             published = room;
             switchboard.publish(Fact::DiskSpaceChanged(room));
@@ -162,6 +168,7 @@ mod tests {
                 Full => u64::MAX,
             };
             assert_eq!(room.free_bytes, u64::saturating_sub(free_bytes, left), "compaction's allowance");
+            assert_eq!(room.writable_bytes, if expected == Full { 0 } else { free_bytes - 100 });
         }
         let large = 100 << 30;
         let spare = HYSTERESIS_BYTES_MAX;
@@ -169,6 +176,6 @@ mod tests {
             assert_eq!(assess(of(free_bytes), large, Low).level, expected);
         }
         let room = assess(Space { free_bytes: 5000, used_bytes: 0, read_only: true }, reserve, Enough);
-        assert_eq!(room, DiskSpace { level: Full, free_bytes: 0 });
+        assert_eq!(room, DiskSpace { level: Full, free_bytes: 0, writable_bytes: 0 });
     }
 }

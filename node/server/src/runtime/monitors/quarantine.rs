@@ -100,7 +100,7 @@ mod tests {
             };
             Facts {
                 copies: [(0, copies.into())].into(),
-                space: DiskSpace { level, free_bytes: 0 },
+                space: DiskSpace { level, free_bytes: 0, writable_bytes: 0 },
                 ..Facts::default()
             }
         };

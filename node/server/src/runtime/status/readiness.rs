@@ -103,9 +103,12 @@ mod tests {
         let waits = ready(&of(&[3], 0, 1)).unwrap_err();
         assert!(waits.contains("stalled") && waits.contains("07070707 (appears to be down)"), "{waits}");
         assert!(
-            ready(&Facts { space: DiskSpace { level: SpaceLevel::Low, free_bytes: 0 }, ..of(&[3], 0, 1) })
-                .unwrap_err()
-                .ends_with("disk space for them")
+            ready(&Facts {
+                space: DiskSpace { level: SpaceLevel::Low, free_bytes: 0, writable_bytes: 0 },
+                ..of(&[3], 0, 1)
+            })
+            .unwrap_err()
+            .ends_with("disk space for them")
         );
         assert!(ready(&of(&[3], 1, 0)).unwrap_err().contains("restore the data directory"));
         let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(2) };

@@ -100,7 +100,8 @@ mod tests {
             (SpaceLevel::Full, true, "not writable"),
         ];
         for (level, is_read_only, expected) in table {
-            let facts = Facts { space: DiskSpace { level, free_bytes: 0 }, ..Facts::default() };
+            let facts =
+                Facts { space: DiskSpace { level, free_bytes: 0, writable_bytes: 0 }, ..Facts::default() };
             let warnings = list(ME, &facts, is_read_only);
             assert!(matches!(&warnings[..], [warning] if warning.contains(expected)), "{warnings:?}");
         }
@@ -108,7 +109,7 @@ mod tests {
 
     #[test]
     fn removed_node_has_no_warnings() {
-        let space = DiskSpace { level: SpaceLevel::Full, free_bytes: 0 };
+        let space = DiskSpace { level: SpaceLevel::Full, free_bytes: 0, writable_bytes: 0 };
         let facts = Facts { space, directory: Some(DirectoryTrust::Removed), ..Facts::default() };
         assert_eq!(list(ME, &facts, false), [""; 0]);
     }

@@ -22,7 +22,9 @@ fn pin_ends_a_minute_after_its_last_renewal() {
 #[test]
 fn pins_end_before_the_reserve_is_used() {
     let spare_bytes = (64 << 20) + 2 * config(1).limits.engine.memtable_bytes as u64;
-    let space = |level, free_bytes| Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes }));
+    let space = |level, free_bytes| {
+        Event::Fact(Fact::DiskSpaceChanged(DiskSpace { level, free_bytes, writable_bytes: 0 }))
+    };
     for shortage in [
         space(SpaceLevel::Enough, spare_bytes - 1),
         space(SpaceLevel::Low, spare_bytes),
