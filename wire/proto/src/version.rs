@@ -83,7 +83,8 @@ pub enum Capability {
     /// The [renewal](anser_model::types::operation::TransactionCommand::Renew) of leases, and commits with
     /// the [keys of a script](crate::consensus::limits::KeyLimits::SCRIPT).
     LargeTransactions,
-    /// The [extensions](anser_model::types::pages::PageExtensions) of paged collections.
+    /// The [extensions](anser_model::types::pages::PageExtensions) of paged collections, and the packed
+    /// results of registers.
     PageExtensions,
     /// [Deferrable](anser_model::state::register::RequestExtension::is_deferrable) requests.
     DeferredCleanups,

@@ -82,7 +82,7 @@ pub struct Paging<'a> {
 }
 
 impl Paging<'_> {
-    /// Whether every member reads the stored forms of protocol 7: the extensions of pages, and packed results.
+    /// Whether every member reads the stored forms of protocol 7: page extensions and packed results.
     fn is_extended(&self) -> bool {
         self.sizes.is_some_and(|sizes| sizes.extensions.is_some())
     }

@@ -59,7 +59,7 @@ pub struct Keeping {
 /// A receiver's statement that it has a kept reply, or has stopped asking for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplyConfirmation {
-    /// The [hash](RequestId::hash64) of the request ID.
+    /// The [hash](RequestId::sequential_hash) of the request ID.
     pub hash: u64,
     /// The greatest timestamp of the request's attempts.
     pub latest: Hlc,
