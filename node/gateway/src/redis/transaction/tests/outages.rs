@@ -288,7 +288,7 @@ fn block_that_cannot_lock_its_keys_fails_instead_of_running_per_key() {
 }
 
 #[test]
-fn stopping_node_begins_no_removal_that_pushes_must_follow() {
+fn stopping_node_removes_data_only_in_the_transaction_of_its_pushes() {
     run(async |worker, _, outage| {
         let deletes: String = (0..KEYS_MAX).map(|number| format!("DEL {number}\n")).collect();
         worker.fake.batches.take();
@@ -298,11 +298,13 @@ fn stopping_node_begins_no_removal_that_pushes_must_follow() {
         outage.service.upgrade().unwrap().clients.stop();
         worker.fake.release();
         remaining_output(worker).await;
-        let has_reached = |key: &str| {
-            let is_on_key = |request: &ClientRequest| matches!(request, ClientRequest::Execute(execute) if execute.key.as_bytes() == key);
-            worker.fake.batches.borrow().iter().flatten().any(is_on_key)
-        };
-        assert!(has_reached("moved") && !has_reached("jobs"));
+        let batches = worker.fake.batches.borrow();
+        let writes = batches.iter().flatten().filter_map(|request| match request {
+            ClientRequest::Execute(execute) if !execute.request.is_read() => Some(&execute.request),
+            _ => None,
+        });
+        let writes = Vec::from_iter(writes);
+        assert!(!writes.is_empty() && writes.iter().all(|write| write.transaction().is_some()));
     });
 }
 

@@ -28,7 +28,7 @@ fn large_block(last: Request) -> Vec<Request> {
     QUEUEING.map(request).into_iter().chain(jobs).chain([last]).collect()
 }
 
-/// Deletes of keys that are too long for a lowered final transaction, so that every delete of their block commits alone.
+/// Deletes of keys that are too long for a lowered final transaction, so that each delete commits alone.
 fn padding() -> impl Iterator<Item = Request> {
     (0..=KEY_BYTES_MAX / PADDING_KEY_BYTES)
         .map(|number| request(&format!("DEL {number:0PADDING_KEY_BYTES$}")))
@@ -308,7 +308,9 @@ fn source_that_may_also_gain_data_keeps_its_job_if_a_push_is_refused() {
     for (has_room, last) in [(false, "HSET c state queued"), (true, &zadd)] {
         for (store, rewrite, has_job) in rewrites_of_source() {
             let fault = move |execute: &ExecuteRequest| {
-                let is_refused = !has_room && execute.key.as_bytes() == "list" && execute.request.adds_data();
+                // Not even a move finds room.
+                let is_push = execute.request.commands.iter().any(Command::stores_data);
+                let is_refused = !has_room && execute.key.as_bytes() == "list" && is_push;
                 is_refused.then_some(Fault::Refusal(Failure::DiskFull))
             };
             run_with_faults(fault, async |[mut client, ..], _| {

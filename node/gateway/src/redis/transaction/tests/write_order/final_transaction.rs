@@ -269,7 +269,8 @@ fn block_is_not_reported_as_aborted_if_only_its_final_transaction_has_written() 
 
 #[test]
 fn repeated_final_transaction_keeps_its_priority() {
-    let mut fail_queue = fail_queue(Failure::DiskFull, 10);
+    let [outage, _] = FAILURES;
+    let mut fail_queue = fail_queue(outage, 10);
     let priorities = Rc::new(RefCell::new(Vec::new()));
     let seen = priorities.clone();
     let fault = move |execute: &ExecuteRequest| {
