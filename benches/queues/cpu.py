@@ -133,7 +133,7 @@ def job_subjects(cluster: servers.Cluster, count: int) -> dict[str, Subject]:
     import queues
     import run
 
-    os.environ.update(run.variables(cluster))
+    os.environ.update(run.variables(cluster) | run.PYTHON_VARIABLES)
     Path("job.rb").write_text(app_sidekiq.JOB)
 
     def push_singly(jobs: range) -> None:

@@ -114,7 +114,7 @@ def measure(binary: Path, name: str, jobs: int) -> Cost:
     import run
 
     with servers.anser(binary) as cluster, tempfile.TemporaryDirectory() as root, contextlib.chdir(root):
-        os.environ.update(run.variables(cluster))
+        os.environ.update(run.variables(cluster) | run.PYTHON_VARIABLES)
         application = APPLICATIONS[name]()
         idle = idle_cores(cluster)
         before = totals(cluster)
