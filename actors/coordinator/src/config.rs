@@ -28,6 +28,9 @@ pub(crate) const RESTARTS_MAX: u8 = 8;
 pub(crate) const LAG_ROUNDS: u64 = 4;
 /// No shorter delay counts as a lag. It endangers no request, and a new proposer or executor has a cost.
 pub(crate) const LAG_US_MIN: u64 = 300_000;
+/// The longest wait of a deferred `Release` or `Forget`. It is shorter than the first lease, and spans a few
+/// transactions even on slow disks.
+pub(crate) const DEFERRAL_MS_MAX: u64 = 200;
 /// Delay before the first retry.
 pub(crate) const RETRY_US_MIN: u64 = 4_000;
 /// Longest delay between retries.

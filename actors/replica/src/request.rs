@@ -87,13 +87,7 @@ impl ShardRequests {
                 RegisterAction::FindWaiters => {
                     return consensus::find_waiters(shard, &requester, &request, out);
                 }
-                RegisterAction::Propose { .. }
-                | RegisterAction::Read
-                | RegisterAction::Prepare { .. }
-                | RegisterAction::Accept { .. }
-                | RegisterAction::AcceptFromReserve { .. } => {
-                    (request.place, request.key.clone(), KeyAction::Register(request))
-                }
+                _ => (request.place, request.key.clone(), KeyAction::Register(request)),
             },
             ReplicaRequest::ApplyCommands(request) => {
                 (request.place, request.key.clone(), KeyAction::Update(request))

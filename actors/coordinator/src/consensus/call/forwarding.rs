@@ -1,10 +1,10 @@
 //! A call's attempts at the proposers of other nodes: sends them, waits, and classifies their answers.
 
 use super::{ATTEMPTS_MAX, Next, RegisterCall};
+use crate::config::DEFERRAL_MS_MAX;
 use crate::consensus::answer::Answer;
 use crate::consensus::preference::{Preference, ProposerRoute, SILENCE_US_MAX};
 use crate::consensus::target::transfer_us;
-use crate::consensus::transactions::deferral::DEFERRAL_MS_MAX;
 use crate::quorum::failure::{Setback, classify_forward_failure, classify_mint_refusal};
 use crate::quorum::operation::Cx;
 use crate::quorum::view::Attempt;

@@ -7,15 +7,13 @@
 //! Invariant (I-371): deferred calls are bounded in number and age. Safety depends on no prediction, since a
 //! deferred call is answered like any other, once its proposal is decided.
 
+use crate::config::DEFERRAL_MS_MAX;
 use crate::consensus::target::Target;
 use alloc::vec::Vec;
 use anser_model::state::register::Request;
 use anser_proto::Tick;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// The longest wait of a deferred call. It is shorter than the first lease, and spans a few transactions even
-/// on slow disks.
-pub(in crate::consensus) const DEFERRAL_MS_MAX: u64 = 200;
 /// The number of keys with a history. A key replaces any other in its slot.
 const SLOTS: usize = 1024;
 /// After a read has met a release, this many cleanups must be followed by writes before one is deferred.
