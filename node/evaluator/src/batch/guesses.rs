@@ -31,8 +31,14 @@ const WHOLE_BYTES_MAX: usize = 16 << 20;
 /// Before that, a collection is loaded whole if the evaluation has run this many commands for each of its
 /// MiB. Repeating them would cost more than the load.
 const COMMANDS_PER_WHOLE_MIB: usize = 1024;
+/// After this many loads, a collection of the size of the longest reply is loaded whole too. A range finds
+/// only one missing branch per evaluation, and a tree with long names has hundreds.
+const LOADS_BEFORE_LARGE_WHOLE: usize = 16;
+/// The pages of a collection have at most about this multiple of its size. A sorted set has two tuples for
+/// each member.
+const PAGE_BYTES_FACTOR: usize = 3;
 /// Most levels of such a collection that are loaded between two evaluations.
-const LEVELS_MAX: usize = 8;
+const LEVELS_MAX: usize = 16;
 /// The memory of a copy besides its key and its image.
 const COPY_OVERHEAD_BYTES: usize = 256;
 /// A batch is *large* beyond this number of keys, or this size. It then gets time for as long as it advances.
@@ -241,10 +247,8 @@ impl Guesses {
         commands: usize,
     ) -> Result<(), LoadError<H::Error>> {
         self.loads += 1;
-        let whole_bytes_max = match self.loads > LOADS_BEFORE_WHOLE {
-            true => WHOLE_BYTES_MAX,
-            false => WHOLE_BYTES_MAX.min((commands / COMMANDS_PER_WHOLE_MIB) << 20),
-        };
+        let page_bytes_left = PAGE_BYTES_MAX.saturating_sub(self.page_bytes);
+        let whole_bytes_max = whole_bytes_max(self.loads, commands, page_bytes_left / faults.len().max(1));
         let keys = Vec::from_iter(faults.keys().cloned());
         for _ in 0..LEVELS_MAX {
             for key in &keys {
@@ -323,6 +327,18 @@ impl Guesses {
     }
 }
 
+/// The size up to which the load with this number fetches a whole collection, whose pages may take
+/// `page_bytes_max`.
+fn whole_bytes_max(load: usize, commands: usize, page_bytes_max: usize) -> usize {
+    if load > LOADS_BEFORE_LARGE_WHOLE {
+        (page_bytes_max / PAGE_BYTES_FACTOR).clamp(WHOLE_BYTES_MAX, REPLY_BYTES_MAX)
+    } else if load > LOADS_BEFORE_WHOLE {
+        WHOLE_BYTES_MAX
+    } else {
+        WHOLE_BYTES_MAX.min((commands / COMMANDS_PER_WHOLE_MIB) << 20)
+    }
+}
+
 fn unloaded(root: Option<PageRef>, pages: &Pages) -> Vec<PageRef> {
     let mut unvisited = Vec::from_iter(root);
     let mut missing = Vec::new();
@@ -338,4 +354,18 @@ fn unloaded(root: Option<PageRef>, pages: &Pages) -> Vec<PageRef> {
 /// A request with one read.
 pub(super) fn part(key: &Key, read: PieceCommand) -> Part {
     Part { key: key.clone(), commands: vec![Command::Piece(read)] }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::whole_bytes_max;
+
+    #[test]
+    fn larger_collections_are_loaded_whole_as_repetitions_cost_more() {
+        let cases =
+            [(1, 10, 256, 0), (1, 5000, 256, 4), (9, 10, 256, 16), (17, 10, 256, 64), (17, 10, 90, 30)];
+        for (load, commands, pages_mib, expected_mib) in cases {
+            assert_eq!(whole_bytes_max(load, commands, pages_mib << 20), expected_mib << 20);
+        }
+    }
 }
