@@ -5,7 +5,8 @@
 //!
 //! HTTP refuses all such input, since a proxy may keep its connection open, and its clients repeat a refused
 //! request. A Redis worker exits on an error or a lost connection, and its library closes the connection when
-//! it gives up. After a *brief* stall, the Redis gateway therefore serves the clients that are still connected.
+//! it gives up. After a *brief* stall, the Redis gateway therefore serves the clients that are still
+//! connected.
 //!
 //! | module | part |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Repeats the commands that a brief [stall](crate::stalls) has made fail, since Redis would answer them late.
+//! Repeats the commands that a brief [stall](crate::stalls) has made fail. Redis would answer them late.
 //!
 //! Invariant (I-365): only a command without effect is repeated, and only while its client is connected.
 
@@ -7,7 +7,7 @@ use crate::store::StoreError;
 use tokio::time::Instant;
 
 impl Session {
-    /// After a temporary failure, returns the latest start of another attempt, if a stall explains the failure.
+    /// Returns the latest start of another attempt, if a stall explains the temporary failure of the last.
     pub(crate) async fn restart_after_stall(&self) -> Option<Instant> {
         if !self.store().outwait_stall().await || !self.is_known_connected() {
             return None;

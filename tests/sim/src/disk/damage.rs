@@ -140,7 +140,8 @@ fn heads(written: &WrittenChunks, table: &TableMeta) -> Vec<(Bytes, Head)> {
 /// How a lookup treats the known bad blocks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum BadBlocks {
-    /// A block is read after all if no mask has the key, so the oracle still expects any state that it has there.
+    /// A block is read after all if no mask has the key, so the oracle still expects any state that it has
+    /// there.
     ReadUnlessMasked,
     /// All are skipped, as in the engine.
     Skipped,

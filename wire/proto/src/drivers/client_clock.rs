@@ -30,7 +30,7 @@ use local::LocalClock;
 pub const WITNESSES: usize = 2;
 
 /// A node rejects a timestamp that is further ahead of its clock, or further behind a version to supersede.
-pub(super) const NODE_DRIFT_MS: u64 = 1000;
+const NODE_DRIFT_MS: u64 = 1000;
 /// An accepted timestamp that is further ahead is ignored. Slightly more than [`NODE_DRIFT_MS`], to allow for
 /// skew between nodes.
 const ACCEPTED_AHEAD_MS_MAX: u64 = 1500;

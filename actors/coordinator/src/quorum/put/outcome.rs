@@ -26,7 +26,7 @@ impl<M: Minters> PutOperation<M> {
         })
     }
 
-    /// Whether the state has a timestamp that hides the write, and that a minter with a wrong clock has passed.
+    /// Whether a timestamp of the state hides the write. A minter with a wrong clock does not notice that.
     #[cold]
     fn is_hidden(&self, cx: &Cx<'_>) -> bool {
         let state = self.write.state().and_then(|state| KeyState::decode_without_values(state).ok());

@@ -32,7 +32,10 @@ impl Blocked {
                 }
                 Err(error) => {
                     watch.on_read_failed();
-                    lock(&self.0).record_failure(id, first, started, &error);
+                    // The time of a stall is no outage of the replicas.
+                    if !(error.is_temporary() && scope.store.sockets().detector().is_recovering()) {
+                        lock(&self.0).record_failure(id, first, started, &error);
+                    }
                 }
             }
         }

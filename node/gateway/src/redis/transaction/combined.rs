@@ -118,17 +118,13 @@ async fn submit(
     if started >= start_by {
         return Err(StoreError::WaitedTooLong.into());
     }
-    if purpose != Purpose::Rehearsal && session.is_backlogged.get() {
-        return Err(outcome::unread_replies().into());
-    }
-    check_named_keys(plan).map_err(Failure::TooLarge)?;
+    check_submission(plan, purpose)?;
     let deadline = start_by + plan.lock_wait;
     let submission = Submission {
         caller: session.caller()?,
         ending: session.ending.clone(),
         parted: plan.give_up().clone(),
-        is_move: purpose == Purpose::Move
-            || matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element()),
+        is_move: purpose == Purpose::Move || moves_element(plan),
         is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
         is_final: plan.is_final,
         give_way: plan.may_give_way.then(|| session.give_way_signal()).flatten(),
@@ -190,6 +186,14 @@ async fn submit(
     }
 }
 
+/// Refuses a plan whose client has too many unread replies, or that names too many keys.
+fn check_submission(plan: &Plan<'_>, purpose: Purpose) -> Result<(), Failure> {
+    if purpose != Purpose::Rehearsal && plan.session.is_backlogged.get() {
+        return Err(outcome::unread_replies().into());
+    }
+    check_named_keys(plan).map_err(Failure::TooLarge)
+}
+
 /// Refuses too many keys before any is locked. A script may declare keys that it does not use.
 fn check_named_keys(plan: &Plan<'_>) -> Result<(), TransactionLimit> {
     let commands = plan.items.iter().filter(|item| !item.is_script());
@@ -205,6 +209,11 @@ fn is_simple(item: &Item) -> bool {
         Item::Step(KeyStep::Compound(compound)) => compound.source_list().is_some(),
         Item::Step(_) | Item::Script(_) => false,
     }
+}
+
+/// Whether a plan only moves an element between two collections.
+fn moves_element(plan: &Plan<'_>) -> bool {
+    matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element())
 }
 
 /// The list from which a plan moves an item, if that is all it does.

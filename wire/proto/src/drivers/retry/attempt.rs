@@ -3,11 +3,13 @@
 //! Invariant (I-7): an attempt counts as possibly applied unless it is known to have had no effect.
 
 use crate::client::{ClientReply, Failure, HIDDEN_REASON, Outcome};
-use crate::drivers::client_clock::NODE_DRIFT_MS;
 use crate::objection::Objection;
 use crate::{Body, Refusal};
 use anser_model::Hlc;
 use core::time::Duration;
+
+/// A node's wall clock may be a second ahead of the client's, and its hybrid clock a second ahead of that.
+const NODE_CLOCK_AHEAD_MS_MAX: u64 = 2000;
 
 /// The result of one attempt.
 #[derive(Clone, Debug, PartialEq)]
@@ -56,11 +58,11 @@ impl Attempt {
     /// The result of a retry that a node with the hybrid clock `node_clock` has answered, `age` after the
     /// write was `issued`.
     ///
-    /// A node acknowledges a put that a later one has replaced since its first attempt. If its clock is wrong,
-    /// that later timestamp may be older than the put (I-368).
+    /// A node acknowledges a put that a later one has replaced since its first attempt. If its clock is
+    /// wrong, that later timestamp may be older than the put (I-368).
     pub fn of_retried_put(self, issued: Hlc, age: Duration, node_clock: Hlc) -> Attempt {
         let now_ms = issued.ms().saturating_add(age.as_millis() as u64);
-        let is_wrong = node_clock.is_far_ahead(Hlc::default(), now_ms, 2 * NODE_DRIFT_MS);
+        let is_wrong = node_clock.is_far_ahead(Hlc::default(), now_ms, NODE_CLOCK_AHEAD_MS_MAX);
         if is_wrong && matches!(self, Attempt::Done(Outcome::Put(_))) { unknown(HIDDEN_REASON) } else { self }
     }
 

@@ -56,6 +56,19 @@ fn running_write_is_not_repeated_for_a_client_that_has_left() {
 }
 
 #[test]
+fn blocked_client_outlasts_a_brief_stall() {
+    run(async |worker, other, outage| {
+        send(worker, "BLPOP waiting 0\n").await;
+        sleep(Duration::from_secs(1)).await;
+        outage.begin(Onset::LostRequest, STALL.as_secs());
+        worker.fake.stall(STALL);
+        sleep(2 * STALL).await;
+        other.run("RPUSH waiting job").await;
+        assert_eq!(worker.read().await, Frame::Array(vec![Frame::bulk("waiting"), Frame::bulk("job")]));
+    });
+}
+
+#[test]
 fn running_read_outlasts_only_a_brief_stall() {
     let table =
         [("GET state\n", STALL, false), ("WATCH state\n", STALL, false), ("GET state\n", 3 * STALL, true)];
