@@ -25,6 +25,7 @@ mod runner;
 mod target;
 mod transactions;
 
+use crate::config::Config;
 use crate::indirect::Path;
 use crate::quorum::damage::CopyState;
 use crate::quorum::failure::Setback;
@@ -47,7 +48,8 @@ use request::Validated;
 use transactions::cleanup::Cleanups;
 use transactions::deferral::DeferralPredictor;
 
-/// No call is deferred once the requests in flight have reached their limit divided by this number.
+/// No call is deferred once the requests in flight have reached this coordinator's share of the node's limit,
+/// divided by this number.
 const DEFERRAL_INFLIGHT_PARTS: usize = 8;
 
 /// The requests in flight in linearizable keyspaces.
@@ -76,6 +78,10 @@ impl Registers {
     /// Begins a request that must be answered by `answer_by`.
     pub fn start(&mut self, requester: Requester, answer_by: Tick, request: Validated, cx: &mut Cx<'_>) {
         let mut call = Box::new(RegisterCall::new(cx.view.next_number(), requester, answer_by, request));
+        // Also if the call is forwarded, since it holds this node's capacity while it waits at another.
+        if call.request.is_deferrable() && self.is_too_busy_to_defer(&cx.view.config) {
+            call.forbid_deferral();
+        }
         self.dispatcher.router.review_detours(&call.target, cx);
         // A fast read would wait for the write in flight, and then find that the replicas differ.
         let is_changing = || self.dispatcher.worker_of(&call.target.id()).is_some_and(Proposer::has_writes);
@@ -85,11 +91,14 @@ impl Registers {
         };
         if matches!(next, CallStep::Enqueue)
             && let Some(until) = self.deferrals.on_request(&call.target, &call.request, cx.now.tick)
-            && self.inflight() < cx.view.config.inflight_max / DEFERRAL_INFLIGHT_PARTS
         {
             call.defer(until, cx.now.tick);
         }
         self.dispatcher.start(call, next, cx);
+    }
+
+    fn is_too_busy_to_defer(&self, config: &Config) -> bool {
+        self.inflight() >= config.pool.share(config.inflight_max) / DEFERRAL_INFLIGHT_PARTS
     }
 
     pub fn on_answer(&mut self, from: Address, op: OpNumber, attempt: Attempt, body: Body, cx: &mut Cx<'_>) {

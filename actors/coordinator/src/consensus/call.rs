@@ -166,6 +166,13 @@ impl RegisterCall {
         self.deferred_until = has_time.then_some(until);
     }
 
+    /// Keeps every proposer from deferring the call.
+    pub fn forbid_deferral(&mut self) {
+        if let Some(extension) = &mut self.request.extension {
+            extension.is_deferrable = false;
+        }
+    }
+
     /// Starts a fast read, or looks for a proposer if this node cannot make one.
     pub fn read(&mut self, preference: &Preference, cx: &mut Cx<'_>) -> Next {
         let is_possible = self.target.plan.is_current_replica(&cx.view.config.me)

@@ -308,13 +308,6 @@ impl Proposer {
         self.parking.fill(&mut self.queue, cx.now.tick, |size, _| {
             size.requests < requests_max && size.costly < COSTLY_PER_BATCH_MAX
         });
-        // Pages may be missing only because the local root is outdated. A proposal without requests reads no
-        // page, and decides the current root (I-70).
-        let requests = if self.faults.needs_root {
-            Vec::new()
-        } else {
-            self.queue.batched().map(RegisterCall::next_attempt).collect()
-        };
         // Only an empty batch has no deadline. Calls that still wait were held back by `Parking::fill`.
         let Some(deadline) = self.queue.answer_by() else {
             if self.queue.waiting().next().is_some() {
@@ -332,6 +325,13 @@ impl Proposer {
         if basis.prepared.is_none() && self.defer(cx) {
             return;
         }
+        // Pages may be missing only because the local root is outdated. A proposal without requests reads no
+        // page, and decides the current root (I-70).
+        let requests = if self.faults.needs_root {
+            Vec::new()
+        } else {
+            self.queue.batched().map(RegisterCall::next_attempt).collect()
+        };
         let pages = self.faults.working_set.pages(&self.target, cx.view);
         self.has_lacked_room = self.target.lacks_room(cx.view);
         let action = RegisterAction::Propose {

@@ -1,6 +1,6 @@
 //! Test harness that drives one coordinator by hand, and fixtures for requests, states and the ring.
 
-use anser_coordinator::{Config, Coordinator};
+use anser_coordinator::{Config, Coordinator, CoordinatorPool};
 use anser_machine::{Count, Effect, Event, Fact, Machine, Now, Outbox, PeerView, Peers};
 use anser_model::ring::{
     Blind, ClusterSpec, DcName, Durability, Keyspace, MemberState, NodeName, QuorumKind, Record, RosterEntry,
@@ -199,6 +199,12 @@ impl Rig {
         let config = Config { explore_one_in: 0, value_bytes_max, ..Config::new(node(1), dc(), 4, 1) };
         Rig { machine: Coordinator::new(config), record: Arc::new(record), ..Rig::without_ring() }
             .introduced()
+    }
+
+    /// The same cluster, with a new coordinator that is the first of `pool`.
+    pub fn in_pool(self, pool: CoordinatorPool) -> Rig {
+        let usual = Config::new(node(1), dc(), pool.generation(0, 4), 1);
+        Rig { machine: Coordinator::new(Config { explore_one_in: 0, pool, ..usual }), ..self }.introduced()
     }
 
     fn introduced(mut self) -> Rig {

@@ -1,14 +1,15 @@
 //! Holds back a batch that consists of [deferred](crate::consensus::transactions::deferral) cleanups, until
 //! another call shares its round.
 //!
-//! Invariant (I-370): a release waits only while no other call waits for its key, and no watch does. The
-//! replicas notify a watch only of an installed value, so the proposer asks its own replica for waiters. That
-//! suffices, since a watch arms every live replica. One that is armed later reads the key, which ends the
-//! wait.
+//! Invariant (I-370): a release waits only while no other call waits at this proposer, and no watch waits for
+//! the key. The replicas notify a watch only of an installed value, so the proposer asks its own replica for
+//! waiters. That suffices, since a watch arms every live replica. One that is armed later reads the key,
+//! which ends the wait.
 
 use super::{Proposer, Stage};
 use crate::consensus::call::RegisterCall;
 use crate::quorum::operation::Cx;
+use crate::types::table::NEVER;
 use anser_proto::Tick;
 use anser_proto::consensus::register::RegisterAction;
 
@@ -32,8 +33,9 @@ impl Proposer {
 
     /// When the batch must be reconsidered; `None` if it cannot wait.
     fn deferred_until(&self, now: Tick) -> Option<Tick> {
-        // `None` is the least, so one call that is not deferred decides.
-        let until = self.queue.batched().map(|call| call.deferred_until).min()??;
+        // The first call that is not deferred ends the search.
+        let until =
+            self.queue.batched().try_fold(NEVER, |until, call| Some(until.min(call.deferred_until?)))?;
         // A batch of a single call may have left out others that are due.
         if until <= now || self.faults.is_isolating {
             return None;

@@ -2,10 +2,12 @@
 
 use super::transactions::{HOLDER, acknowledge, id, lease, lock, pass_ms, release};
 use super::*;
+use anser_coordinator::CoordinatorPool;
 use anser_machine::{Event, Fact};
 use anser_model::state::register::RequestExtension;
 use anser_model::types::operation::TransactionCommand;
 use anser_proto::Version;
+use std::ops::Range;
 
 const WAIT_MS: u64 = 200;
 
@@ -43,6 +45,16 @@ fn busy() -> Bank {
     assert!(!defers_release(&mut bank), "nothing is known about the key");
     bank.execute(INCREMENT);
     bank
+}
+
+/// Starts a write of another key for each number, and leaves it unanswered.
+fn start_other_writes(bank: &mut Bank, numbers: Range<usize>) {
+    let own_key = bank.key.clone();
+    for number in numbers {
+        bank.key = Key::new(format!("other{number}")).unwrap();
+        bank.start_from(coordinator_of(1), INCREMENT);
+    }
+    bank.key = own_key;
 }
 
 fn rounds(bank: &Bank) -> usize {
@@ -125,15 +137,25 @@ fn read_ends_the_wait_and_keeps_the_next_releases_from_waiting() {
 }
 
 #[test]
-fn release_does_not_wait_in_a_coordinator_that_is_short_of_capacity() {
-    let mut bank = busy();
-    let own_key = bank.key.clone();
-    for number in 0..16 * 1024 / 8 {
-        bank.key = Key::new(format!("other{number}")).unwrap();
-        bank.start_from(coordinator_of(1), INCREMENT);
+fn coordinators_of_a_node_share_the_capacity_for_deferred_releases() {
+    for (coordinators, capacity) in [(1, 2048), (16, 256)] {
+        let mut bank = Bank::new();
+        bank.rig = bank.rig.in_pool(CoordinatorPool::new(coordinators).unwrap());
+        assert!(!defers_release(&mut bank), "nothing is known about the key");
+        start_other_writes(&mut bank, 0..capacity - 1);
+        assert!(defers_release(&mut bank));
+        bank.run_command(INCREMENT);
+        start_other_writes(&mut bank, capacity - 1..capacity);
+        assert!(!defers_release(&mut bank));
     }
-    bank.key = own_key;
-    assert!(!defers_release(&mut bank));
+}
+
+#[test]
+fn busy_coordinator_forwards_a_release_that_cannot_be_deferred() {
+    let mut bank = Bank::with_proposers(3, [2, 1, 3]);
+    start_other_writes(&mut bank, 0..2047);
+    assert!(is_deferrable(&start_cleanup(&mut bank, 1, release(true))));
+    assert!(!is_deferrable(&start_cleanup(&mut bank, 1, release(true))));
 }
 
 #[test]
