@@ -5,9 +5,7 @@ pushes one item per job to a second list. `clear` deletes all four keys.
 """
 
 import json
-import secrets
 import urllib.parse
-import uuid
 from pathlib import Path
 
 import backlogs
@@ -39,17 +37,12 @@ def php(statement: str) -> None:
         assert process.wait(backlogs.WITHIN_S) == 0
 
 
-def new_ids() -> dict[str, str]:
-    """The fields in which the library's jobs differ."""
-    return {"uuid": str(uuid.uuid4()), "id": secrets.token_urlsafe(24)}
-
-
 def has_length(length: int) -> bool:
     return client.llen(QUEUE) == client.llen(f"{QUEUE}:notify") == length
 
 
 def migrate(what: str, source: str, model: dict[str, object]) -> None:
-    jobs = (json.dumps(model | new_ids()) for _ in range(JOBS))
+    jobs = (json.dumps(model | {"id": f"{source}-{job}"}) for job in range(JOBS))
     backlogs.fill_sorted_set(f"{QUEUE}:{source}", jobs, LONG_AGO)
     length = client.llen(QUEUE) + JOBS - 1
     backlogs.step(what, lambda: php("$queue->pop()->delete();"), lambda: has_length(length))

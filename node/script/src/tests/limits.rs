@@ -225,3 +225,21 @@ fn lent_run_reports_its_interruption_instead_of_starting_again() {
     }));
     assert_eq!(first.unwrap_err(), Stop::Interrupted);
 }
+
+/// Keys with equal hashes leave a table in an order that depends only on the order of their insertion.
+#[test]
+fn long_strings_that_differ_only_in_an_id_do_not_collide() {
+    let script = "local function order(first_id)
+            local jobs, numbers = {}, {}
+            for number = 1, 64 do
+                jobs[('x'):rep(ARGV[1]) .. (first_id + number) .. ('x'):rep(ARGV[2])] = number
+            end
+            for _, number in pairs(jobs) do numbers[#numbers + 1] = number end
+            return table.concat(numbers, ' ')
+        end
+        return order(100) ~= order(200)";
+    let mut client = Client::new(patient());
+    for padding in [["9", "1000"], ["2000", "15"], ["4000", "4000"]] {
+        assert_eq!(client.eval(script, &padding), ":1", "{padding:?}");
+    }
+}
