@@ -1,5 +1,6 @@
 //! Fuzzes pages, images, and the layers of paged registers. Decoding does not check their tuples, so every
-//! read, edit and flush must end without a panic, whatever the tuples are.
+//! read, edit and flush must end without a panic, whatever the tuples are. The same holds for a register's
+//! packed results, which only a proposal unpacks.
 #![no_main]
 
 use anser_model::types::operation::{Command, End, Environment, GroupCommand, Image, ListCommand, MapCommand, MemberRange, PageCommand, PieceCommand, Reply, Revision, SortedSetCommand, StreamCommand, StreamTrim, TrimThreshold};
@@ -15,7 +16,9 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         assert_eq!(page.reference().bytes as usize, input.len());
     }
     if let Ok(state) = KeyState::decode(input) {
-        exercise(state.into_register());
+        let register = state.into_register();
+        propose(&mut register.clone(), vec![Command::Get], &Pages::default());
+        exercise(register);
     }
     if let Some(content) = postcard::from_bytes::<Image>(input).ok().and_then(|image| image.decode()) {
         let environment = Environment {

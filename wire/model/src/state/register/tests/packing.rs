@@ -87,3 +87,22 @@ fn malformed_results_count_as_evicted() {
     let after = register.latest_clock();
     assert_eq!(run_packing(&mut register, true, increment(1)), Verdict::TooOld { after });
 }
+
+#[test]
+fn proposal_over_any_changed_byte_leaves_a_register_that_decodes() {
+    let original = encoded(&sample());
+    let changes = (0..original.len()).flat_map(|index| (1..=u8::MAX).map(move |mask| (index, mask)));
+    let mut proposals = 0;
+    for (index, mask) in changes {
+        let mut bytes = original.to_vec();
+        bytes[index] ^= mask;
+        let Ok(mut register) = KeyState::decode(&bytes).map(KeyState::into_register) else { continue };
+        if !register.is_owned_by(1) {
+            continue;
+        }
+        run_packing(&mut register, true, increment(1));
+        assert_eq!(KeyState::decode(&encoded(&register)), Ok(KeyState::from(register)));
+        proposals += 1;
+    }
+    assert!(proposals > 100 * original.len());
+}
