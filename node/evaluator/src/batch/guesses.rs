@@ -330,13 +330,15 @@ impl Guesses {
 /// The size up to which the load with this number fetches a whole collection, whose pages may take
 /// `page_bytes_max`.
 fn whole_bytes_max(load: usize, commands: usize, page_bytes_max: usize) -> usize {
-    if load > LOADS_BEFORE_LARGE_WHOLE {
-        (page_bytes_max / PAGE_BYTES_FACTOR).clamp(WHOLE_BYTES_MAX, REPLY_BYTES_MAX)
+    let worthwhile_bytes = if load > LOADS_BEFORE_LARGE_WHOLE {
+        REPLY_BYTES_MAX
     } else if load > LOADS_BEFORE_WHOLE {
         WHOLE_BYTES_MAX
     } else {
         WHOLE_BYTES_MAX.min((commands / COMMANDS_PER_WHOLE_MIB) << 20)
-    }
+    };
+    // Pages that the call may never use must not make it exceed the limit on pages.
+    worthwhile_bytes.min(page_bytes_max / PAGE_BYTES_FACTOR)
 }
 
 fn unloaded(root: Option<PageRef>, pages: &Pages) -> Vec<PageRef> {
@@ -366,6 +368,13 @@ mod tests {
             [(1, 10, 256, 0), (1, 5000, 256, 4), (9, 10, 256, 16), (17, 10, 256, 64), (17, 10, 90, 30)];
         for (load, commands, pages_mib, expected_mib) in cases {
             assert_eq!(whole_bytes_max(load, commands, pages_mib << 20), expected_mib << 20);
+        }
+    }
+
+    #[test]
+    fn collection_is_not_loaded_whole_beyond_its_share_of_the_pages() {
+        for (load, commands) in [(1, 20_000), (9, 10), (17, 10)] {
+            assert_eq!(whole_bytes_max(load, commands, 12 << 20), 4 << 20);
         }
     }
 }
