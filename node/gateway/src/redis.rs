@@ -8,6 +8,7 @@
 //! | `transaction` | `MULTI` blocks, scripts, and transactions across keys |
 //! | `pop`, `stream_read`, `blocked` | pops and stream reads on several keys, and their blocked clients |
 //! | [`keyspace`] | the commands on all keys |
+//! | `stall_recovery`, `long_locks` | the repetition of commands that Redis would answer late |
 //! | `outcome`, `retry_codes` | the errors and sizes of replies |
 //!
 //! Deliberately absent: the protocol's syntax and command table, which are in `anser_resp`.
@@ -18,6 +19,7 @@ mod connection;
 mod copy_budget;
 pub mod keyspace;
 mod listener;
+mod long_locks;
 mod outcome;
 mod pop;
 mod precedence;

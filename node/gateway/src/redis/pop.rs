@@ -5,6 +5,7 @@
 
 use crate::redis::blocked::turn::HeldTurn;
 use crate::redis::blocked::{OUTAGE_MAX, Places, PopKind, QueueDemand};
+use crate::redis::long_locks::LongLockWait;
 use crate::redis::precedence::Precedence;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
@@ -12,6 +13,7 @@ use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
 use anser_model::types::operation::{Command, ListCommand, Reply};
 use anser_model::{Key, backoff};
 use anser_resp::{Blocking, Compound, Frame, Pop};
+use std::slice;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -163,7 +165,7 @@ async fn take_now(
             let again = async |start_by| {
                 attempt(key, AttemptTiming { start_by, persistence: Persistence::after(start_by) }).await
             };
-            result = Box::pin(session.repeat_after_stall(result, again)).await;
+            result = Box::pin(session.repeat_after_delay(slice::from_ref(key), result, again)).await;
         }
         if let Some(frame) = result? {
             return Ok(Some(frame));
@@ -256,7 +258,7 @@ pub(super) async fn next_turn<'a>(
 }
 
 /// Repeats an attempt that was due at `due` while it fails temporarily, for [`OUTAGE_MAX`] or until the input
-/// ends.
+/// ends. That time starts again after a long lock.
 pub(super) async fn outwait<T>(
     session: &Session,
     key: &Key,
@@ -266,6 +268,7 @@ pub(super) async fn outwait<T>(
     let mut start_by = session.waits.start_by(due);
     let mut until = (Instant::now() + OUTAGE_MAX).max(start_by + PERSISTENCE);
     let mut failures = 0;
+    let mut lock_wait = LongLockWait::new(session);
     loop {
         let persistence = Persistence { abandoned: Some(&session.ending), ..Persistence::until(until) };
         let error = match attempt(key, AttemptTiming { start_by, persistence }).await {
@@ -276,6 +279,10 @@ pub(super) async fn outwait<T>(
         failures += 1;
         if let Some(restart_by) = Box::pin(session.restart_after_stall()).await {
             until = until.max(restart_by + PERSISTENCE);
+        } else if error.may_stem_from_lock()
+            && let Some(restart_by) = Box::pin(lock_wait.outwait(slice::from_ref(key))).await
+        {
+            until = (Instant::now() + OUTAGE_MAX).max(restart_by + PERSISTENCE);
         }
         if Instant::now() + pause >= until {
             return Err(error);

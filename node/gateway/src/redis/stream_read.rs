@@ -16,6 +16,7 @@ use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
 use anser_resp::{Frame, PendingPages, StreamDelivery, StreamRead};
 use futures_util::future::join_all;
+use std::slice;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -188,7 +189,11 @@ impl ReadPass<'_> {
     async fn execute(&self, key: &Key, command: &Command, due: Instant) -> Result<Reply, StoreError> {
         let ReadPass { session, read, .. } = *self;
         let Some(precedence) = self.precedence else {
-            return session.execute_one(key, command.clone(), session.waits.start_by(due)).await;
+            let attempt = async |start_by| session.execute_one(key, command.clone(), start_by).await;
+            return match attempt(session.waits.start_by(due)).await {
+                Ok(reply) => Ok(reply),
+                failed => Box::pin(session.repeat_after_delay(slice::from_ref(key), failed, attempt)).await,
+            };
         };
         if precedence.omits(key) {
             return Ok(Reply::Nil);

@@ -94,7 +94,7 @@ pub(crate) async fn watch(session: &Session, keys: &[Key], start_by: Instant) ->
     let attempt = async |start_by| add_watch(session, keys, start_by).await;
     let mut result = attempt(start_by).await;
     if result.is_err() {
-        result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+        result = Box::pin(session.repeat_after_delay(keys, result, attempt)).await;
     }
     match result {
         Ok(()) => Frame::OK,

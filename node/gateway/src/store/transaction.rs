@@ -9,7 +9,7 @@ use crate::auth::Caller;
 use crate::cause::Cause;
 use anser_model::ring::Permission;
 use anser_model::state::register::commits_block;
-use anser_model::types::operation::{Command, Environment, Reply, Revision};
+use anser_model::types::operation::{Command, Environment, PieceCommand, Reply, Revision};
 use anser_model::{Hlc, Key};
 use anser_proto::Tick;
 use anser_proto::consensus::limits::TransactionLimit;
@@ -21,6 +21,8 @@ use tokio::time::Instant;
 
 /// A transaction is admitted like a request of this size, since its own is not known in advance.
 const ADMITTED_BYTES: usize = 64 << 10;
+/// The timeout of a peek that explains a failure. The error must still precede the timeouts of libraries.
+const LOCK_PEEK_TIMEOUT: Duration = Duration::from_millis(400);
 
 /// An admitted transaction, and the keys that it holds.
 pub(crate) struct Locks<'a> {
@@ -44,6 +46,11 @@ pub(crate) struct PartDelivery<'a> {
 }
 
 impl StoreError {
+    /// Whether a wait for a lock can end with this error.
+    pub(crate) fn may_stem_from_lock(&self) -> bool {
+        matches!(self.cause(), Cause::Overloaded | Cause::TimedOut)
+    }
+
     /// The refusal of a transaction that exceeds a limit.
     pub(crate) fn transaction_too_large(limit: TransactionLimit) -> StoreError {
         StoreError::Refused(Cause::Limit, format!("{limit}; nothing was changed; split it"))
@@ -127,6 +134,17 @@ impl Store {
     pub(crate) fn driver(&self, began: Hlc) -> TransactionDriver<StoreError> {
         let (origin, _) = self.node_wide().identities.issue(|| self.now_ms());
         TransactionDriver::new(origin, began, self.config().value_bytes_max)
+    }
+
+    /// Whether the nearest replica of a key shows the lock of a transaction that may keep it for seconds.
+    pub(crate) async fn has_long_lock(&self, caller: &Caller, keyspace: &Keyspace, key: &Key) -> bool {
+        if !keyspace.is_linearizable {
+            return false;
+        }
+        let delivery =
+            StoreDelivery { timeout: Some(LOCK_PEEK_TIMEOUT), ..StoreDelivery::read(caller, keyspace, None) };
+        let peeked = self.deliver(delivery, key.clone(), vec![Command::Piece(PieceCommand::Peek)]).await;
+        peeked.is_ok_and(|peeked| matches!(&peeked.replies[..], [Reply::Image(image)] if image.is_long_lock))
     }
 
     /// Runs one request of an admitted transaction.

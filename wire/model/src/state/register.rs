@@ -189,6 +189,7 @@ impl Register {
         let intent = self.accepted().and_then(Proposal::intent);
         image.is_locked = intent.is_some();
         image.is_secondary = intent.is_some_and(|intent| intent.claim.primary.is_some());
+        image.is_long_lock = intent.is_some_and(Intent::is_long_lock);
         image
     }
 

@@ -32,14 +32,20 @@ impl Blocked {
                 }
                 Err(error) => {
                     watch.on_read_failed();
-                    // The time of a stall is no outage of the replicas.
-                    if !(error.is_temporary() && scope.store.sockets().detector().is_recovering()) {
+                    if !Box::pin(is_only_delayed(&scope, &key, &error)).await {
                         lock(&self.0).record_failure(id, first, started, &error);
                     }
                 }
             }
         }
     }
+}
+
+/// Whether a stall or a long lock explains the failure of a read. Neither is an outage of the replicas.
+async fn is_only_delayed(scope: &Scope, key: &Key, error: &StoreError) -> bool {
+    let Scope { store, caller, keyspace, .. } = scope;
+    (error.is_temporary() && store.sockets().detector().is_recovering())
+        || (error.may_stem_from_lock() && store.has_long_lock(caller, keyspace, key).await)
 }
 
 pub(super) async fn run_probe(scope: &Scope, key: &Key, probe: &Command) -> Result<Reply, StoreError> {

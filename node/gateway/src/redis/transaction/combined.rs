@@ -13,6 +13,7 @@ use super::pace::Deadline;
 use super::plan::{Evaluation, Incomplete, Item, ItemAnswer, Plan, Verdict};
 use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
+use crate::redis::long_locks::LongLockWait;
 use crate::redis::outcome;
 use crate::redis::session::{protected_keys, unexpected_reply};
 use crate::store::{KeyClaim, StoreError, WriteSet};
@@ -65,6 +66,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let mut listing = CallListing::new(session);
     let mut deadline = Deadline::new(session, plan.start_by);
     let mut purpose = Purpose::Commit;
+    let mut lock_wait = LongLockWait::new(session);
     // The listing limits the number of its extensions, and the deadline that of the waits.
     loop {
         let submitted = submit(plan, purpose, &listing.keys, deadline.start_by()).await;
@@ -72,6 +74,12 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         if purpose == Purpose::Commit && matches!(submitted, Err(Failure::Store(StoreError::DiskFull))) {
             purpose = Purpose::Move;
             deadline.extend();
+            continue;
+        }
+        if matches!(&submitted, Err(Failure::Store(error)) if error.may_stem_from_lock())
+            && let Some(start_by) = Box::pin(lock_wait.outwait(&plan.declared_keys())).await
+        {
+            deadline = Deadline::new(session, start_by.max(deadline.start_by()));
             continue;
         }
         // The batch confirms the undone evaluation too. A pattern from a wrong guess could match every key.

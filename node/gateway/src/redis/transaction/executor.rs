@@ -15,6 +15,7 @@ use super::revision::Obstacle;
 use super::write_order::WriteOrder;
 use super::{commit, patience};
 use crate::redis::keyspace;
+use crate::redis::long_locks::LongLockWait;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::Session;
 use crate::store::StoreError;
@@ -48,7 +49,9 @@ impl Block<'_> {
     async fn commit(&self) -> Result<Vec<Frame>, Frame> {
         let outline = self.outline().map_err(|error| failed(error.into()))?;
         let mut finding = Finding::Nothing;
-        // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall.
+        let mut lock_wait = LongLockWait::new(self.session);
+        // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall
+        // or a long lock.
         loop {
             let choice = choose(&outline, finding);
             let is_atomic = !matches!(choice, CommitChoice::PerKey(_));
@@ -67,6 +70,12 @@ impl Block<'_> {
             let is_temporary =
                 matches!(&ending, Err(Frame::Error(error)) if error.class == ErrorClass::Unavailable);
             if is_atomic && is_temporary && Box::pin(self.session.restart_after_stall()).await.is_some() {
+                continue;
+            }
+            // A transaction has waited by itself. A block on one key may have been a plain request.
+            let keys = &self.queued.keys;
+            let is_one_request = !is_atomic && keys.len() == 1 && self.stages.is_empty();
+            if is_one_request && is_temporary && Box::pin(lock_wait.outwait(keys)).await.is_some() {
                 continue;
             }
             match ending? {

@@ -12,7 +12,7 @@ use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::key::Key;
 use crate::types::operation::{
-    Age, Claim, Entry, LEASE_MS_MAX, Revision, TransactionId, put_value, read_value,
+    Age, Claim, Entry, LEASE_MS_MAX, RENEWED_LEASE_MS_MIN, Revision, TransactionId, put_value, read_value,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -77,6 +77,11 @@ impl Intent {
     pub fn lease_left_ms(&self, now_ms: u64) -> u64 {
         let left_ms = self.time_ms.saturating_add(self.claim.lease_ms).saturating_sub(now_ms);
         if now_ms < self.time_ms || left_ms > 2 * LEASE_MS_MAX { 0 } else { left_ms }
+    }
+
+    /// Whether its transaction may keep the key for seconds, by renewing its lease.
+    pub(super) fn is_long_lock(&self) -> bool {
+        self.claim.lease_ms >= RENEWED_LEASE_MS_MIN
     }
 
     /// Makes the lease last for at least `lease_ms` from now. The time of the lock stays, since the draft's

@@ -35,6 +35,9 @@ pub struct Image {
     /// Whether that intent is a secondary's, whose transaction may have committed already.
     #[serde(skip)]
     pub is_secondary: bool,
+    /// Whether that intent has a lease that is long enough to be renewed, as a large transaction's is.
+    #[serde(skip)]
+    pub is_long_lock: bool,
     /// The key's pages in the cache of the local coordinator. They are shared in memory, and never encoded.
     #[serde(skip)]
     pub pages: PageMap,

@@ -13,6 +13,7 @@ use anser_model::types::operation::{Command, Reply};
 use anser_proto::drivers::retry::Attempt;
 use slab::Slab;
 use std::rc::Rc;
+use std::slice;
 use std::task::Context;
 use tokio::time::Instant;
 
@@ -27,14 +28,17 @@ pub(super) struct CommandGroup {
 }
 
 impl CommandGroup {
-    /// Ends the request with `result`, unless a stall has made it fail.
+    /// Ends the request with `result`, unless a stall or a long lock has made it fail.
     async fn finish(self, session: &Session, mut result: Result<Vec<Reply>, StoreError>) -> Finished {
         if result.is_err() {
             let attempt = async |start_by| {
                 session.execute_in_order(self.key.clone(), self.commands.clone(), start_by, None).await
             };
+            // A request that has not started has met no lock, and an overloaded node needs no further peeks.
+            let has_started = result.as_ref().err() != Some(&StoreError::WaitedTooLong);
+            let suspects = if has_started { slice::from_ref(&self.key) } else { &[] };
             // Boxed, so that it does not enlarge the future of every request.
-            result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+            result = Box::pin(session.repeat_after_delay(suspects, result, attempt)).await;
         }
         Finished::Request { group: self, result }
     }

@@ -1,6 +1,7 @@
 //! Tests of pops, moves and blocks while the replicas fail. Time is virtual.
 
 mod in_doubt;
+mod long_locks;
 mod long_writes;
 mod pipelines;
 mod stalls;
@@ -13,7 +14,7 @@ use crate::redis::listener;
 use crate::redis::session::{RedisService, Session};
 use crate::store::fake::{self, reply};
 use anser_model::KeyspaceId;
-use anser_model::types::operation::TransactionCommand;
+use anser_model::types::operation::{Command, TransactionCommand};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_resp::Frame;
@@ -53,6 +54,8 @@ enum Health {
     DownUntil(Instant),
     /// Requests for a lock have this fate until this time. All others succeed.
     LocksFailUntil(Onset, Instant),
+    /// A large transaction holds every key until this time. Only peeks succeed.
+    LockedUntil(Instant),
 }
 
 /// The failures of the replicas.
@@ -71,6 +74,14 @@ impl Outage {
 
     fn fail_locks(&self, onset: Onset, seconds: u64) {
         self.health.replace(Health::LocksFailUntil(onset, Instant::now() + Duration::from_secs(seconds)));
+    }
+
+    fn hold_long_lock(&self, seconds: u64) {
+        self.health.replace(Health::LockedUntil(Instant::now() + Duration::from_secs(seconds)));
+    }
+
+    fn has_long_lock(&self) -> bool {
+        matches!(*self.health.borrow(), Health::LockedUntil(end) if Instant::now() < end)
     }
 
     /// Returns once the gateway would close the connections that remain.
@@ -103,6 +114,10 @@ impl Outage {
                 self.has_granted_lock.update(|has_granted| has_granted || is_lock);
                 None
             }
+            Health::LockedUntil(end) => {
+                let waits = !execute.request.commands.iter().all(Command::is_peek);
+                (waits && Instant::now() < end).then_some(Onset::UnseenContention)
+            }
             Health::DownUntil(end) => (Instant::now() < end).then_some(Onset::Refusal),
         }
     }
@@ -121,6 +136,7 @@ fn run_with(config: Config, test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<
         None => {
             replicas.looks_locked =
                 matches!(*shared.health.borrow(), Health::LocksFailUntil(Onset::Contention, _));
+            replicas.has_long_lock = shared.has_long_lock();
             replicas.answer(request)
         }
         Some(Onset::Refusal) => reply(Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 })),

@@ -28,6 +28,8 @@ pub(super) struct Replicas {
     counter: u64,
     /// Whether peeks report a lock on every key.
     pub(super) looks_locked: bool,
+    /// Whether they report it as that of a large transaction.
+    pub(super) has_long_lock: bool,
 }
 
 /// The coordinator's reply to a request that has run.
@@ -45,6 +47,7 @@ impl Replicas {
             pages: Pages::default(),
             counter: 0,
             looks_locked: false,
+            has_long_lock: false,
         }
     }
 
@@ -69,7 +72,8 @@ impl Replicas {
         let replies = match self.setup.is_linearizable {
             true if *commands == [Command::Piece(PieceCommand::Peek)] => {
                 let mut guess = self.registers.get(&execute.key).map(Register::guess).unwrap_or_default();
-                guess.is_locked |= self.looks_locked;
+                guess.is_locked |= self.looks_locked || self.has_long_lock;
+                guess.is_long_lock |= self.has_long_lock;
                 vec![Reply::Image(Box::new(guess))]
             }
             true => match self.decide(&execute.key, &execute.request) {

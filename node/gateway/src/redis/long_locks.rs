@@ -1,0 +1,103 @@
+//! Repeats the commands that the lock of a large transaction has made fail. Redis answers them late, and a
+//! worker may exit on an error.
+//!
+//! Invariant (I-362): only a command without effect is repeated, and only while its client is connected. It
+//! waits with reads, so that a client that gives up meanwhile leaves no pop or other write behind.
+
+use super::session::Session;
+use crate::store::StoreError;
+use anser_model::Key;
+use anser_model::types::operation::{Command, KeyCommand};
+use futures_util::future::join_all;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// The longest wait of one command. A large batch gets no further time after 120 s.
+const WAIT_MAX: Duration = Duration::from_secs(150);
+/// Most keys of a command that are searched for a lock.
+const SUSPECTS_MAX: usize = 32;
+/// The least time between the reads of a waiting command.
+const READ_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The waits of one command for long locks.
+pub(super) struct LongLockWait<'a> {
+    session: &'a Session,
+    /// Set once the command has met such a lock.
+    ends_at: Option<Instant>,
+}
+
+impl<'a> LongLockWait<'a> {
+    pub(super) fn new(session: &'a Session) -> LongLockWait<'a> {
+        LongLockWait { session, ends_at: None }
+    }
+
+    /// After a failure without effect, waits for the end of a long lock on one of the keys. Returns the
+    /// latest start of another attempt, if there was such a lock.
+    pub(super) async fn outwait(&mut self, keys: &[Key]) -> Option<Instant> {
+        let session = self.session;
+        if !session.is_known_connected() {
+            return None;
+        }
+        let key = find_locked(session, keys).await?;
+        let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + WAIT_MAX);
+        let is_released = tokio::select! {
+            biased;
+            () = session.ending.cancelled() => false,
+            () = sleep_until(ends_at) => false,
+            is_released = await_release(session, key) => is_released,
+        };
+        if !is_released || !session.is_known_connected() {
+            return None;
+        }
+        session.waits.restart();
+        Some(session.waits.start_by(Instant::now()))
+    }
+}
+
+impl Session {
+    /// Like [`Session::repeat_after_stall`], but a long lock on one of the keys explains an error too.
+    pub(crate) async fn repeat_after_delay<T>(
+        &self,
+        keys: &[Key],
+        mut result: Result<T, StoreError>,
+        mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let mut wait = LongLockWait::new(self);
+        loop {
+            result = self.repeat_after_stall(result, &mut attempt).await;
+            if !result.as_ref().is_err_and(StoreError::may_stem_from_lock) {
+                return result;
+            }
+            let Some(start_by) = wait.outwait(keys).await else { return result };
+            result = attempt(start_by).await;
+        }
+    }
+}
+
+async fn find_locked<'k>(session: &Session, keys: &'k [Key]) -> Option<&'k Key> {
+    let (caller, keyspace) = (session.caller().ok()?, session.keyspace().ok()?);
+    let suspects = keys.iter().take(SUSPECTS_MAX);
+    let locks = join_all(suspects.map(|key| session.store().has_long_lock(&caller, &keyspace, key))).await;
+    keys.iter().zip(locks).find_map(|(key, is_locked)| is_locked.then_some(key))
+}
+
+/// Returns false if the key has failed for another reason. Not peeks alone: only a waiting request ends the
+/// lock of a transaction whose node has died.
+async fn await_release(session: &Session, key: &Key) -> bool {
+    let (Ok(caller), Ok(keyspace)) = (session.caller(), session.keyspace()) else { return false };
+    let store = session.store();
+    loop {
+        let started = Instant::now();
+        let read = vec![Command::Key(KeyCommand::Observe)];
+        let start_by = started + store.config().wait_max;
+        let result = store.execute(&caller, &keyspace, key.clone(), read, start_by).await;
+        // Even after a success, since the nearest replica may show a lock that has ended.
+        sleep_until(started + READ_INTERVAL).await;
+        match result {
+            Ok(_) => return true,
+            Err(error) if !error.may_stem_from_lock() || !session.is_known_connected() => return false,
+            Err(_) if !store.has_long_lock(&caller, &keyspace, key).await => return true,
+            Err(_) => {}
+        }
+    }
+}

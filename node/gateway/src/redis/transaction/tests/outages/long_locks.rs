@@ -1,0 +1,87 @@
+//! Commands wait for the lock of a large transaction, as long as their clients do.
+
+use super::{is_error, popped, request, run, send};
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{sleep, timeout};
+
+#[test]
+fn commands_outwait_a_long_lock_and_run_once() {
+    let cases = [
+        ("LLEN jobs", Frame::Integer(2), 2),
+        ("RPUSH jobs c", Frame::Integer(3), 3),
+        ("LPOP jobs", Frame::bulk("a"), 1),
+        ("BLPOP jobs 1", popped("a"), 1),
+        ("LMOVE jobs taken LEFT RIGHT", Frame::bulk("a"), 1),
+        ("BLMOVE jobs taken LEFT RIGHT 1", Frame::bulk("a"), 1),
+        ("RENAME jobs old", Frame::OK, 0),
+        ("WATCH jobs", Frame::OK, 2),
+        ("XREAD STREAMS events 0", Frame::NullArray, 2),
+    ];
+    for (line, expected, length) in cases {
+        run(async |worker, other, outage| {
+            outage.hold_long_lock(40);
+            assert_eq!(worker.run(line).await, expected, "{line}");
+            assert_eq!(other.run("LLEN jobs").await, Frame::Integer(length), "{line}");
+        });
+    }
+}
+
+#[test]
+fn blocks_outwait_a_long_lock() {
+    for lines in [["RPUSH jobs c", "LLEN jobs"], ["RPUSH jobs c", "INCRBY count 3"]] {
+        run(async |worker, _, outage| {
+            outage.hold_long_lock(45);
+            assert_eq!(worker.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(3); 2]));
+        });
+    }
+}
+
+#[test]
+fn commands_behind_a_waiting_one_still_run() {
+    run(async |worker, _, outage| {
+        outage.hold_long_lock(20);
+        send(worker, "RPUSH jobs c\r\nRENAME jobs old\r\nLLEN old\r\n").await;
+        for expected in [Frame::Integer(3), Frame::OK, Frame::Integer(3)] {
+            assert_eq!(worker.read().await, expected);
+        }
+    });
+}
+
+#[test]
+fn blocked_worker_stays_blocked_during_a_long_lock() {
+    run(async |worker, other, outage| {
+        send(worker, "BLPOP empty 0\r\n").await;
+        sleep(Duration::from_secs(1)).await;
+        outage.hold_long_lock(30);
+        other.run("RPUSH empty a").await;
+        assert_eq!(worker.read().await, Frame::Array(vec![Frame::bulk("empty"), Frame::bulk("a")]));
+    });
+}
+
+#[test]
+fn pop_whose_client_leaves_during_a_long_lock_takes_nothing() {
+    for line in ["LPOP jobs\r\n", "BLPOP jobs 1\r\n"] {
+        run(async |worker, other, outage| {
+            outage.hold_long_lock(10);
+            send(worker, line).await;
+            sleep(Duration::from_millis(9900)).await;
+            worker.stream.shutdown().await.unwrap();
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2), "{line}");
+        });
+    }
+}
+
+#[test]
+fn outage_after_a_long_lock_ends_the_wait() {
+    run(async |worker, _, outage| {
+        outage.hold_long_lock(40);
+        send(worker, "LLEN jobs\r\n").await;
+        sleep(Duration::from_secs(10)).await;
+        outage.begin(super::Onset::Refusal, 40);
+        let reply = timeout(Duration::from_secs(8), worker.read()).await.unwrap();
+        assert!(is_error(&reply, "TRYAGAIN") || is_error(&reply, "NOREPLICAS"), "{reply:?}");
+    });
+}
