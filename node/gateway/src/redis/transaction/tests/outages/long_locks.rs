@@ -17,7 +17,7 @@ fn commands_outwait_a_long_lock_and_run_once() {
         ("BLMOVE jobs taken LEFT RIGHT 1", Frame::bulk("a"), 1),
         ("RENAME jobs old", Frame::OK, 0),
         ("WATCH jobs", Frame::OK, 2),
-        ("XREAD STREAMS events 0", Frame::NullArray, 2),
+        ("XREAD STREAMS events 0", Frame::Null, 2),
     ];
     for (line, expected, length) in cases {
         run(async |worker, other, outage| {
