@@ -1,15 +1,25 @@
 //! Repeats the commands that a brief [stall](crate::stalls) has made fail. Redis would answer them late.
 //!
-//! Invariant (I-365): only a command without effect is repeated, and only while its client is connected.
+//! Invariant (I-365): only a command without effect is repeated, and only while its client is known to wait.
 
 use super::session::Session;
 use crate::store::StoreError;
 use tokio::time::Instant;
 
+/// These libraries keep their connection open after a command's timeout, so it does not show that they still
+/// wait. They reconnect by themselves. A framework may append its own name.
+const LINGERING_LIBRARIES: [&[u8]; 3] = [b"SE.Redis", b"Lettuce", b"redis-rs"];
+
 impl Session {
+    /// Whether the client may have given up on a command without closing its connection.
+    pub(crate) fn may_give_up_silently(&self) -> bool {
+        let library = &self.client.details().library_name;
+        LINGERING_LIBRARIES.iter().any(|name| library.starts_with(name))
+    }
+
     /// Returns the latest start of another attempt, if a stall explains the temporary failure of the last.
     pub(crate) async fn restart_after_stall(&self) -> Option<Instant> {
-        if !self.store().outwait_stall().await || !self.is_known_connected() {
+        if self.may_give_up_silently() || !self.store().outwait_stall().await || !self.is_known_connected() {
             return None;
         }
         self.waits.restart();

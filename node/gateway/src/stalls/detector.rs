@@ -16,6 +16,9 @@ const STALL_US: u64 = 2_000_000;
 /// A stall is brief up to this length. After a longer one, even a library that keeps its connection open has
 /// probably given up.
 const BRIEF_US_MAX: u64 = 30_000_000;
+/// Stalls count as one if the process runs for less than this between them, since the same commands may wait
+/// through them all.
+const SERIES_GAP_US: u64 = 1_000_000;
 /// For this long after a brief stall, it explains a timeout or a lack of replicas. The locks of a transaction
 /// that it has interrupted may first have to expire.
 const RECOVERY_MS: u64 = 10_000;
@@ -31,6 +34,8 @@ pub struct StallDetector {
     running_at: AtomicU64,
     /// The end of the last stall; 0 before the first.
     ended_at: AtomicU64,
+    /// The start of the first of the stalls that count as one with the last.
+    series_started_at: AtomicU64,
     /// The end of the last stall that was not brief; 0 before the first.
     long_ended_at: AtomicU64,
     ends: watch::Sender<()>,
@@ -56,6 +61,7 @@ impl StallDetector {
             running_at: AtomicU64::new(clock().0),
             clock: Box::new(clock),
             ended_at: AtomicU64::new(0),
+            series_started_at: AtomicU64::new(0),
             long_ended_at: AtomicU64::new(0),
             ends: watch::Sender::new(()),
         }
@@ -106,8 +112,12 @@ impl StallDetector {
 
     #[cold]
     fn record_stall(&self, start: Tick, end: Tick) {
-        // First, so that no thread takes a long stall for a brief one.
-        if end.since_us(start) > BRIEF_US_MAX {
+        let previous_end = Tick(self.ended_at.load(SeqCst));
+        if previous_end == Tick(0) || start >= previous_end.plus_us(SERIES_GAP_US) {
+            self.series_started_at.fetch_max(start.0, SeqCst);
+        }
+        // Before the end, so that no thread takes a long stall for a brief one.
+        if end.since_us(Tick(self.series_started_at.load(SeqCst))) > BRIEF_US_MAX {
             self.long_ended_at.fetch_max(end.0, SeqCst);
         }
         self.ended_at.fetch_max(end.0, SeqCst);

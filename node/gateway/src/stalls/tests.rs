@@ -6,6 +6,7 @@ use crate::redis;
 use crate::store::Store;
 use crate::store::fake::{self, FakeNode};
 use anser_proto::Tick;
+use anser_proto::client::{Failure, Outcome};
 use std::io::Write;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
@@ -140,6 +141,21 @@ fn only_a_gap_between_heartbeats_is_a_stall() {
 }
 
 #[test]
+fn stalls_in_close_succession_count_as_one() {
+    for (running_us, is_brief) in [(999_999, false), (1_000_000, true)] {
+        let now = Arc::new(AtomicU64::new(1));
+        let clock = now.clone();
+        let detector = StallDetector::new(move || Tick(clock.load(Relaxed)));
+        for elapsed_us in [20_000_000, running_us, 20_000_000] {
+            assert!(detector.was_brief());
+            now.fetch_add(elapsed_us, Relaxed);
+            detector.heartbeat();
+        }
+        assert_eq!(detector.was_brief(), is_brief, "{running_us}");
+    }
+}
+
+#[test]
 fn redis_input_that_waited_long_closes_its_connection_and_idle_ones_stay_open() {
     run(async |store, fake| {
         let address = serve_redis(store);
@@ -186,6 +202,21 @@ fn redis_input_that_waited_briefly_runs_only_if_its_client_is_connected() {
             assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
         }
         assert_eq!(requests(fake), 2);
+    });
+}
+
+#[test]
+fn redis_input_that_waited_never_runs_if_its_library_may_have_given_up_silently() {
+    run(async |store, fake| {
+        let address = serve_redis(store);
+        for (library, expected) in [("SE.Redis", ""), ("Lettuce(spring)", ""), ("redis-py", "+OK\r\n")] {
+            let mut client = Client::connect(address);
+            assert_eq!(client.ask(&format!("CLIENT SETINFO LIB-NAME {library}\r\n")).await, "+OK\r\n");
+            client.send(SET);
+            fake.stall(STALL);
+            assert_eq!(client.receive().await, expected, "{library}");
+        }
+        assert_eq!(requests(fake), 1);
     });
 }
 
@@ -252,6 +283,25 @@ fn request_that_waited_for_admission_starts_only_after_a_brief_stall_for_a_conne
             assert_eq!(requests(fake), store.config().requests_max + usize::from(starts));
         });
     }
+}
+
+#[test]
+fn update_in_doubt_is_not_repeated_after_a_stall() {
+    fake::run(
+        |_| fake::reply(Outcome::Failed(Failure::Unknown { acked: 1, needed: 2 })),
+        async |store, _, fake| {
+            tokio::time::resume();
+            let mut client = Client::connect(serve_redis(store));
+            fake.is_holding.set(true);
+            client.send("HSET a field 1\r\n");
+            until(|| requests(fake) == 1).await;
+            fake.stall(STALL);
+            fake.release();
+            let reply = client.receive().await;
+            assert!(reply.starts_with("-UNKNOWN"), "{reply}");
+            assert_eq!(requests(fake), 1);
+        },
+    );
 }
 
 #[test]

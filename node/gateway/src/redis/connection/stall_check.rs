@@ -4,6 +4,7 @@
 //! connection therefore starts nothing, and reads until the input pauses or ends.
 //!
 //! Invariant (I-365): such a command starts only after a brief stall, and only if the input has not ended.
+//! Its client's library must not be known to keep the connection open after a timeout.
 
 use super::RedisConnection;
 use crate::metrics::CloseReason;
@@ -48,7 +49,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     pub(super) fn check_after_stall(&mut self) {
         let detector = self.session.store().sockets().detector();
         let stall_end = detector.last_end();
-        if self.closing.is_some() || self.socket.is_end_known() || !detector.was_brief() {
+        if self.closing.is_some()
+            || self.session.may_give_up_silently()
+            || self.socket.is_end_known()
+            || !detector.was_brief()
+        {
             self.stall_check = None;
             self.closing.get_or_insert(CloseReason::Stall);
             return self.pipeline.halt();

@@ -56,6 +56,21 @@ fn running_write_is_not_repeated_for_a_client_that_has_left() {
 }
 
 #[test]
+fn running_write_is_not_repeated_for_a_library_that_gives_up_silently() {
+    run(async |client, other, outage| {
+        client.run("CLIENT SETINFO LIB-NAME SE.Redis").await;
+        client.run("RPUSH waiting job").await;
+        outage.begin(Onset::LostRequest, STALL.as_secs());
+        send(client, "RENAME waiting done\n").await;
+        sleep(Duration::from_millis(1)).await;
+        client.fake.stall(STALL);
+        sleep(2 * STALL).await;
+        assert!(client.read().await.is_error());
+        assert_eq!(other.run("LLEN done").await, Frame::Integer(0));
+    });
+}
+
+#[test]
 fn blocked_client_outlasts_a_brief_stall() {
     run(async |worker, other, outage| {
         send(worker, "BLPOP waiting 0\n").await;
