@@ -21,6 +21,7 @@ mod first_attempt;
 mod identities;
 mod large_reads;
 mod mailbox;
+mod move_growth;
 mod peers;
 mod persistence;
 mod request;

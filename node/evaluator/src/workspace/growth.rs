@@ -10,9 +10,9 @@ use anser_model::types::operation::Command;
 const MOVE_GROWTH_BYTES_MAX: usize = 16 << 10;
 
 impl Workspace {
-    /// Whether the writes of this workspace or fork add no data, or little while they consume a key's data.
-    /// `before` is a clone from before those writes.
-    pub fn is_move_since(&self, before: &Workspace) -> bool {
+    /// The change in size by the writes of this workspace or fork, if they are a move: they add no data, or
+    /// little while they consume a key's data. `before` is a clone from before those writes.
+    pub fn move_growth_since(&self, before: &Workspace) -> Option<isize> {
         let mut old_bytes = 0;
         let mut new_bytes = 0;
         let mut has_consumed = false;
@@ -25,7 +25,8 @@ impl Workspace {
             new_bytes += new;
         }
         let growth_bytes_max = if has_consumed { MOVE_GROWTH_BYTES_MAX } else { 0 };
-        new_bytes <= old_bytes + growth_bytes_max
+        let is_move = new_bytes <= old_bytes + growth_bytes_max;
+        is_move.then(|| new_bytes.cast_signed() - old_bytes.cast_signed())
     }
 
     fn stored_bytes(&self, key: &Key) -> usize {
@@ -41,7 +42,9 @@ mod tests {
 
     #[test]
     fn call_is_a_move_if_it_adds_nothing_or_little_while_it_consumes() {
-        let large = format!("RPOP waiting; SET result {}", "x".repeat(2 * MOVE_GROWTH_BYTES_MAX));
+        let part = "x".repeat(MOVE_GROWTH_BYTES_MAX / 32);
+        let results = (0..33).map(|number| format!("; SET result:{number} {part}"));
+        let large = format!("RPOP waiting{}", results.collect::<String>());
         let table = [
             ("RENAME waiting a-longer-name", true),
             ("RPOPLPUSH waiting active; HSET job started 1700000000000", true),
@@ -62,7 +65,7 @@ mod tests {
             for command in commands.split("; ") {
                 fork.run(&step(command)).unwrap();
             }
-            assert_eq!(fork.is_move_since(&workspace), expected, "{commands:.60}");
+            assert_eq!(fork.move_growth_since(&workspace).is_some(), expected, "{commands:.60}");
         }
     }
 }

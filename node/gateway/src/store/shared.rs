@@ -8,6 +8,7 @@ use super::bulk_writes::BulkWrites;
 use super::identities::Identities;
 use super::large_reads::LargeReads;
 use super::mailbox::Mailboxes;
+use super::move_growth::MoveGrowth;
 use super::waiting_clients::LateThreads;
 use crate::auth::{Authenticator, Secrets};
 use crate::config::Config;
@@ -33,6 +34,7 @@ pub(super) struct NodeWide {
     pub admission: RequestPermits,
     pub large_reads: LargeReads,
     pub bulk_writes: BulkWrites,
+    pub move_growth: MoveGrowth,
     pub abandoned: Arc<AbandonedWrites>,
     pub late_threads: LateThreads,
     pub pages: Semaphore,
@@ -61,6 +63,7 @@ impl SharedStore {
             admission: RequestPermits { free: Semaphore::new(config.requests_max) },
             large_reads: LargeReads::new(),
             bulk_writes: BulkWrites::default(),
+            move_growth: MoveGrowth::default(),
             abandoned: Arc::default(),
             late_threads: LateThreads::new(mailboxes.threads()),
             pages: Semaphore::new(PAGES_MAX),

@@ -43,7 +43,7 @@ const OVERTAKEN: &str = "another client may have written one of the script's und
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Commit,
-    /// Disk space is low, so it commits only if it turns out to be a [move](Workspace::is_move_since).
+    /// Disk space is low, so it commits only if it turns out to be a [move](Workspace::move_growth_since).
     Move,
     /// Its writes are discarded.
     Rehearsal,
@@ -286,7 +286,8 @@ async fn evaluate(
         });
         return (Evaluated::Undone, ending);
     }
-    if result.is_ok() && before.is_some_and(|before| !fork.is_move_since(&before)) {
+    let admit = |growth_bytes| plan.session.store().admit_move(growth_bytes);
+    if result.is_ok() && before.is_some_and(|before| !fork.move_growth_since(&before).is_some_and(admit)) {
         return (Evaluated::Undone, Err(StoreError::DiskFull.into()));
     }
     match result.and_then(|verdict| claim_undeclared_keys(plan, &fork, verdict)) {

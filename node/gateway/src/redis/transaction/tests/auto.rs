@@ -71,6 +71,29 @@ fn full_disks_refuse_only_the_calls_that_do_more_than_move_data() {
 }
 
 #[test]
+fn full_disks_refuse_moves_once_their_results_have_added_up() {
+    const JOBS: usize = 300;
+    let is_full = Rc::new(Cell::new(false));
+    let lacks_room = is_full.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        (lacks_room.get() && execute.request.adds_data()).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run(&format!("RPUSH jobs{}", " job".repeat(JOBS))).await;
+        is_full.set(true);
+        let mut finished = 0;
+        for job in 0..JOBS {
+            let result = format!("SET result:{job} {}", "x".repeat(15_000));
+            let reply = client.exec(["LPOP jobs", result.as_str()].map(request)).await;
+            finished += usize::from(!is_error(&reply, "OOM"));
+        }
+        assert!((JOBS / 4..JOBS).contains(&finished), "{finished}");
+        assert_eq!(client.run("LLEN jobs").await, Frame::Integer((JOBS - finished) as i64));
+        assert_eq!(client.run("RENAME jobs rest").await, Frame::OK);
+    });
+}
+
+#[test]
 fn block_with_too_many_keys_for_a_transaction_runs_per_key() {
     Setup::real(true).run(async |client| {
         assert!(is_transaction(client, increments(4096)).await);
