@@ -38,7 +38,13 @@ impl Coordinator {
         self.admit_with_reserve(requester, 0, now)
     }
 
-    fn admit_with_reserve(&self, requester: &Requester, reserve: usize, now: Now) -> Result<Tick, Failure> {
+    /// Like [`Coordinator::admit`], with a limit that is raised by `reserve` operations.
+    pub(super) fn admit_with_reserve(
+        &self,
+        requester: &Requester,
+        reserve: usize,
+        now: Now,
+    ) -> Result<Tick, Failure> {
         debug_assert!(self.inflight() > 0 || self.view.shedder.is_idle(), "a request was not answered");
         if self.view.ring.is_none() {
             return Err(Failure::NotReady);

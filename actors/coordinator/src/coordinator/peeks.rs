@@ -7,6 +7,7 @@ use crate::consensus::peek::Peek;
 use crate::consensus::request::Validated;
 use crate::quorum::operation::Cx;
 use crate::quorum::requester::Requester;
+use crate::types::precedence::Precedence;
 use alloc::boxed::Box;
 use anser_machine::{Now, Op, Outbox};
 use anser_proto::client::{Failure, Outcome};
@@ -27,7 +28,7 @@ impl Coordinator {
         now: Now,
         out: &mut Outbox,
     ) -> Result<(), Failure> {
-        let answer_by = self.admit(requester, now)?;
+        let answer_by = self.admit_with_reserve(requester, Precedence::UnlockedRead.reserve(), now)?;
         let ring = self.view.ring.as_mut().ok_or(Failure::NotReady)?;
         let keyspace_info = ring.keyspace(&request.keyspace).ok_or(Failure::UnknownKeyspace)?;
         requester.keyspace = Some(keyspace_info.id);

@@ -182,6 +182,12 @@ impl Rig {
         Rig { machine: Coordinator::new(config), ..Rig::without_ring() }.introduced()
     }
 
+    /// A coordinator of `record` that admits `inflight_max` operations.
+    pub fn serving_with_capacity(record: Arc<Record>, inflight_max: usize) -> Rig {
+        let config = Config { inflight_max, explore_one_in: 0, ..Config::new(node(1), dc(), 4, 1) };
+        Rig { machine: Coordinator::new(config), record, ..Rig::without_ring() }.introduced()
+    }
+
     /// A coordinator whose waiting reads may hold this much.
     pub fn with_read_budget(read_bytes_max: usize) -> Rig {
         let config = Config { read_bytes_max, explore_one_in: 0, ..Config::new(node(1), dc(), 4, 1) };

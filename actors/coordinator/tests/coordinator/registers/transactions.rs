@@ -2,9 +2,10 @@
 
 use super::*;
 use anser_machine::{Event, Fact};
-use anser_model::types::operation::{Age, Claim, TransactionCommand, TransactionId};
+use anser_model::types::operation::{Age, Claim, PieceCommand, TransactionCommand, TransactionId};
 use anser_proto::Version;
 use anser_proto::consensus::register::ExecuteReply;
+use anser_proto::gateway::GATEWAY_SESSION;
 
 /// The transaction that holds the key. A lower number is older.
 pub(super) const HOLDER: u8 = 5;
@@ -130,6 +131,28 @@ fn older_transaction_wounds_although_the_queue_is_full() {
     assert!((0..5000).any(|_| !bank.run_command(INCREMENT).is_empty()));
     assert!(bank.run_command(lock(4, Some("other"))).is_empty(), "it is not refused");
     assert_eq!(cleanups(&pass_ms(&mut bank, 1)).len(), 1);
+}
+
+#[test]
+fn holder_reads_other_keys_although_waiting_requests_fill_the_coordinator() {
+    let mut bank = Bank::new();
+    let record = bank.rig.record.clone();
+    bank.rig = Rig::serving_with_capacity(record, 3);
+    bank.execute(INCREMENT);
+    assert_eq!(bank.execute(lock(HOLDER, None)), Reply::Done);
+    for _ in 0..3 {
+        assert!(bank.run_command(INCREMENT).is_empty());
+    }
+    bank.key = key("other");
+    let waiting_read = Command::Piece(PieceCommand::Inspect { waits: true });
+    assert_eq!(outcome(&bank.start(waiting_read)), Outcome::Failed(Failure::Overloaded));
+
+    let gateway = Address { node: node(1), role: Role::Session, slot: GATEWAY_SESSION };
+    for read in [PieceCommand::Peek, PieceCommand::Inspect { waits: false }] {
+        let request = ClientRequest::Execute(Box::new(bank.request(Command::Piece(read))));
+        let sent = bank.rig.ask(gateway, Body::Client(request));
+        assert!(!sent.is_empty() && sent.iter().all(|message| message.to != gateway), "{sent:?}");
+    }
 }
 
 #[test]

@@ -73,7 +73,8 @@ impl Request {
     }
 
     /// Whether the request is a read that reports an intent, instead of waiting for it.
-    fn reports_intent(&self) -> bool {
+    #[inline]
+    pub fn reports_intent(&self) -> bool {
         matches!(self.commands.first(), Some(Command::Piece(PieceCommand::Inspect { waits: false })))
             && self.is_read()
     }
