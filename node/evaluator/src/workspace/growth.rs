@@ -6,8 +6,9 @@ use super::Workspace;
 use anser_model::Key;
 use anser_model::types::operation::Command;
 
-/// The data that a move may add. A worker records a lock, times, events and a result with each job.
-const MOVE_GROWTH_BYTES_MAX: usize = 16 << 10;
+/// The data that a move may add. A worker records a lock, times, events and a result with each job, and one
+/// call can move thousands of due jobs.
+const MOVE_GROWTH_BYTES_MAX: usize = 1 << 20;
 
 impl Workspace {
     /// The change in size by the writes of this workspace or fork, if they are a move: they add no data, or
@@ -42,9 +43,12 @@ mod tests {
 
     #[test]
     fn call_is_a_move_if_it_adds_nothing_or_little_while_it_consumes() {
-        let part = "x".repeat(MOVE_GROWTH_BYTES_MAX / 32);
-        let results = (0..33).map(|number| format!("; SET result:{number} {part}"));
+        let part = "x".repeat(512);
+        let results =
+            (0..=MOVE_GROWTH_BYTES_MAX / part.len()).map(|number| format!("; SET result:{number} {part}"));
         let large = format!("RPOP waiting{}", results.collect::<String>());
+        let events = (0..200).map(|number| format!("; SET event:{number} {part}"));
+        let many_due_jobs = format!("RPOP waiting{}", events.collect::<String>());
         let table = [
             ("RENAME waiting a-longer-name", true),
             ("RPOPLPUSH waiting active; HSET job started 1700000000000", true),
@@ -54,6 +58,7 @@ mod tests {
             ("LPUSH waiting c", false),
             ("RPOP empty; LPUSH waiting c", false),
             ("SET lock a; LPUSH waiting another-job", false),
+            (&many_due_jobs, true),
             (&large, false),
         ];
         for (commands, expected) in table {
