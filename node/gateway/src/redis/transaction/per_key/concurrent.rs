@@ -105,14 +105,8 @@ impl Shares<'_> {
                 // The watched key is the only key of its block, so nothing has been written.
                 Ok(Verdict::WatchFailed) => return Err(Frame::NullArray),
                 Ok(Verdict::Committed { answers, has_written }) => {
-                    let has_fitted = progress.record_commit(self.session, share, &answers, has_written);
-                    is_full |= !has_fitted;
-                    if let Some(key) = &share.key {
-                        self.session.finish_writes(key);
-                    }
-                    if progress.is_oversized || progress.parts.has_written() {
-                        deadline.extend();
-                    }
+                    is_full |= !progress.record_commit(self.session, share, &answers, has_written);
+                    self.finish_share(share, progress, deadline);
                     *place = Some(Ok(answers.into_iter()));
                 }
                 // It has had no effect, and other plans have extended the deadline while it waited.
@@ -135,6 +129,16 @@ impl Shares<'_> {
         }
         let must_stop = is_full || progress.parts.has_failed();
         Ok(if must_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+
+    /// Releases the key of a share that has committed, and gives the block time for its next one.
+    fn finish_share(&self, share: &Share, progress: &Progress, deadline: &mut Deadline<'_>) {
+        if let Some(key) = &share.key {
+            self.session.finish_writes(key);
+        }
+        if progress.is_oversized || progress.parts.has_written() {
+            deadline.extend();
+        }
     }
 
     /// Moves the keys to the front for which later writes wait, if the client has left. `advanced_keys` is
