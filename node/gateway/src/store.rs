@@ -13,6 +13,7 @@ mod catalogue;
 mod channels;
 mod confirmations;
 mod delivery;
+mod doubt;
 mod error;
 mod exchange;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub(crate) use abandoned::{Abandonment, GiveWaySignal, KeyClaim, WriteKind, Writ
 pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub(crate) use delivery::transfer_time;
+pub(crate) use doubt::LONG_LOCK_WAIT_MAX;
 pub use error::StoreError;
 pub(crate) use exchange::{ReplyInbox, ReplySlot};
 pub(crate) use first_attempt::{BatchTime, FirstAttempt, KeyCommands};

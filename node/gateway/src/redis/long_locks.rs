@@ -5,15 +5,13 @@
 //! waits with reads, so that a client that gives up meanwhile leaves no pop or other write behind.
 
 use super::session::Session;
-use crate::store::StoreError;
+use crate::store::{LONG_LOCK_WAIT_MAX, StoreError};
 use anser_model::Key;
 use anser_model::types::operation::{Command, KeyCommand};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// The longest wait of one command. A large batch gets no further time after 120 s.
-const WAIT_MAX: Duration = Duration::from_secs(150);
 /// Most keys of a command that are searched for a lock.
 const SUSPECTS_MAX: usize = 32;
 /// The least time between the reads of a waiting command.
@@ -39,7 +37,7 @@ impl<'a> LongLockWait<'a> {
             return None;
         }
         let key = find_locked(session, keys).await?;
-        let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + WAIT_MAX);
+        let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + LONG_LOCK_WAIT_MAX);
         let is_released = tokio::select! {
             biased;
             () = session.ending.cancelled() => false,
@@ -75,7 +73,8 @@ impl Session {
 }
 
 async fn find_locked<'k>(session: &Session, keys: &'k [Key]) -> Option<&'k Key> {
-    let (caller, keyspace) = (session.caller().ok()?, session.keyspace().ok()?);
+    let caller = session.caller().ok()?;
+    let keyspace = session.keyspace().ok()?;
     let suspects = keys.iter().take(SUSPECTS_MAX);
     let locks = join_all(suspects.map(|key| session.store().has_long_lock(&caller, &keyspace, key))).await;
     keys.iter().zip(locks).find_map(|(key, is_locked)| is_locked.then_some(key))

@@ -108,10 +108,10 @@ impl Store {
         let failed = Some(Box::new((first.start, failure)));
         let patience = is_awaited.map(|is_awaited| Persistence::patient(request.start_by, is_awaited));
         let usual = Persistence { has_client: Some(has_client), ..Persistence::after(request.start_by) };
-        let persistence = Some(patience.unwrap_or(usual));
-        let delivery = StoreDelivery { start_by: None, failed, persistence, ..request.delivery() };
+        let persistence = patience.unwrap_or(usual);
+        let delivery =
+            StoreDelivery { start_by: None, failed, persistence: Some(persistence), ..request.delivery() };
         let delivered = self.deliver(delivery, request.key.clone(), request.commands.to_vec());
-        let Some(persistence) = patience else { return delivered.await };
         // The first attempt holds the admission.
         persistence.release_in_overtime(|| drop(first), delivered).await
     }

@@ -9,6 +9,7 @@
 
 use super::confirmations::{ConfirmingDriver, slow_reply_time};
 use super::delivery::{RequestStart, StoreDelivery};
+use super::doubt::Doubt;
 use super::large_reads::KeyReads;
 use super::{Store, StoreError};
 use crate::cause::Cause;
@@ -17,7 +18,7 @@ use anser_model::ring::Permission;
 use anser_model::{Hlc, RequestId};
 use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
-use anser_proto::drivers::retry::{Attempt, OpError, RetryDriver, RetryRoute, RetryStep};
+use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryRoute, RetryStep};
 use anser_proto::{Body, Envelope, Role, Tick};
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
@@ -48,6 +49,7 @@ impl Store {
         let mut has_timed_out = false;
         let mut asking_time = timeout;
         let mut is_first_attempt = true;
+        let mut doubt = Doubt::default();
         loop {
             let jitter = self.0.random.borrow_mut().f64();
             let elapsed = Duration::from_micros(now.since_us(started));
@@ -96,14 +98,14 @@ impl Store {
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 RetryStep::GiveUp(error) => {
                     let is_awaited = delivery.is_awaited(driver) && !self.is_removed();
+                    let unanswered = || request(rid, issued, true);
+                    let is_awaited = is_awaited
+                        || Box::pin(doubt.is_explained(self, &delivery, &error, elapsed, unanswered)).await;
                     // It may wait for days, while the requests for healthy keys need the admission.
                     admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
                     asking_time = next_asking_time(driver, has_timed_out, asking_time, timeout);
                     let usual_time = persistence_time.saturating_sub(elapsed).min(timeout);
-                    // A stall has used up the time in which the outcome would have been learned.
-                    let is_renewed =
-                        !is_awaited && Box::pin(self.is_awaited_after_stall(&delivery, &error)).await;
-                    let time = if is_awaited || is_renewed { asking_time } else { usual_time };
+                    let time = if is_awaited { asking_time } else { usual_time };
                     if !driver.prolong(time, elapsed) {
                         return Err(self.diagnose(delivery.error(error), has_timed_out));
                     }
@@ -127,13 +129,6 @@ impl Store {
             tokio::time::sleep(DEPARTURE_WAIT).await;
         }
         detector.was_brief()
-    }
-
-    /// Whether a linearizable write is in doubt just after a brief stall, and its client is still connected.
-    async fn is_awaited_after_stall(&self, delivery: &StoreDelivery<'_>, error: &OpError) -> bool {
-        let Some(persistence) = delivery.persistence else { return false };
-        let is_in_doubt = error.maybe_applied && delivery.is_write && delivery.keyspace.is_linearizable;
-        is_in_doubt && persistence.is_awaited() && self.outwait_stall().await && persistence.is_awaited()
     }
 
     /// The start of a request, which is now unless it has had a first attempt; and the time since then.

@@ -54,8 +54,8 @@ enum Health {
     DownUntil(Instant),
     /// Requests for a lock have this fate until this time. All others succeed.
     LocksFailUntil(Onset, Instant),
-    /// A large transaction holds every key until this time. Only peeks succeed.
-    LockedUntil(Instant),
+    /// A large transaction holds every key until this time. Peeks succeed, and other requests have this fate.
+    LockedUntil(Onset, Instant),
 }
 
 /// The failures of the replicas.
@@ -77,11 +77,15 @@ impl Outage {
     }
 
     fn hold_long_lock(&self, seconds: u64) {
-        self.health.replace(Health::LockedUntil(Instant::now() + Duration::from_secs(seconds)));
+        self.hold_long_lock_with(Onset::UnseenContention, seconds);
+    }
+
+    fn hold_long_lock_with(&self, onset: Onset, seconds: u64) {
+        self.health.replace(Health::LockedUntil(onset, Instant::now() + Duration::from_secs(seconds)));
     }
 
     fn has_long_lock(&self) -> bool {
-        matches!(*self.health.borrow(), Health::LockedUntil(end) if Instant::now() < end)
+        matches!(*self.health.borrow(), Health::LockedUntil(_, end) if Instant::now() < end)
     }
 
     /// Returns once the gateway would close the connections that remain.
@@ -114,9 +118,9 @@ impl Outage {
                 self.has_granted_lock.update(|has_granted| has_granted || is_lock);
                 None
             }
-            Health::LockedUntil(end) => {
+            Health::LockedUntil(onset, end) => {
                 let waits = !execute.request.commands.iter().all(Command::is_peek);
-                (waits && Instant::now() < end).then_some(Onset::UnseenContention)
+                (waits && Instant::now() < end).then_some(onset)
             }
             Health::DownUntil(end) => (Instant::now() < end).then_some(Onset::Refusal),
         }

@@ -1,6 +1,6 @@
 //! Commands wait for the lock of a large transaction, as long as their clients do.
 
-use super::{is_error, popped, request, run, send};
+use super::{Onset, is_error, popped, request, run, send};
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -24,6 +24,17 @@ fn commands_outwait_a_long_lock_and_run_once() {
             outage.hold_long_lock(40);
             assert_eq!(worker.run(line).await, expected, "{line}");
             assert_eq!(other.run("LLEN jobs").await, Frame::Integer(length), "{line}");
+        });
+    }
+}
+
+#[test]
+fn write_in_doubt_outwaits_a_long_lock_and_runs_once() {
+    for onset in [Onset::LostRequest, Onset::LostReply] {
+        run(async |worker, other, outage| {
+            outage.hold_long_lock_with(onset, 21);
+            assert_eq!(worker.run("RPUSH jobs c").await, Frame::Integer(3));
+            assert_eq!(other.run("LLEN jobs").await, Frame::Integer(3));
         });
     }
 }
@@ -80,7 +91,7 @@ fn outage_after_a_long_lock_ends_the_wait() {
         outage.hold_long_lock(40);
         send(worker, "LLEN jobs\r\n").await;
         sleep(Duration::from_secs(10)).await;
-        outage.begin(super::Onset::Refusal, 40);
+        outage.begin(Onset::Refusal, 40);
         let reply = timeout(Duration::from_secs(8), worker.read()).await.unwrap();
         assert!(is_error(&reply, "TRYAGAIN") || is_error(&reply, "NOREPLICAS"), "{reply:?}");
     });
