@@ -4,11 +4,14 @@
 //! Deliberately absent: an index or a lock, which a killed writer could leave stale.
 
 mod age;
+mod annex;
 pub(crate) mod continuous;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod preamble;
-mod search;
+mod progress;
+pub mod retention;
+pub mod search;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -18,13 +21,14 @@ use crate::failure::Failure;
 pub use age::{AgeIdentity, encrypt};
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
 use bytes::Bytes;
-use object_store::ObjectStoreExt;
 use object_store::path::Path;
-pub use preamble::{
-    Defect, KeyspaceProgress, Point, PointStart, Preamble, Progress, SavedAccess, SegmentKind,
+pub use preamble::{Defect, Preamble};
+pub use progress::{
+    GAP_MS_MIN, Gap, KeyspaceProgress, OmittedKeyspaces, Point, PointStart, Progress, RepositoryScope,
+    SavedAccess, SegmentKind, SiteChange,
 };
-pub use search::Points;
 use std::collections::BTreeMap;
+use std::time::Duration;
 use store::Store;
 
 /// A segment ends with the first key or piece that takes its body to this size.
@@ -35,6 +39,8 @@ const SEGMENT_BYTES_MAX: u64 = (8 * SEGMENT_BYTES + 2 * MERGED_FRAME_BYTES_MAX) 
 const HEAD_BYTES: u64 = 64 << 10;
 /// The digits in the name of a generation or a segment.
 const NAME_DIGITS: usize = 10;
+/// A higher number names no generation or segment. It is probably a Unix time, which also has ten digits.
+const NUMBER_MAX: u64 = 999_999_999;
 
 /// One part of a repository; usually the only one.
 #[derive(Clone, Debug)]
@@ -129,6 +135,16 @@ impl Repository {
         Repository::open(url)
     }
 
+    /// Creates segments without a condition, so that nothing stops a second writer.
+    pub fn for_single_writer(self) -> Repository {
+        Repository { store: self.store.for_single_writer(), ..self }
+    }
+
+    /// Retries each failed read or listing for this long.
+    pub fn retrying_for(self, limit: Duration) -> Repository {
+        Repository { store: self.store.retrying_for(limit), ..self }
+    }
+
     /// Another part of the same repository.
     pub fn with_part(&self, part: BackupPart) -> Repository {
         Repository { store: self.store.clone(), part }
@@ -218,22 +234,13 @@ impl Repository {
     /// Stores a [sealed](Preamble::seal) segment. Returns `false` if another writer has taken its name.
     pub async fn create(&self, preamble: &Preamble, segment: Bytes) -> Result<bool, Failure> {
         let path = self.path(&[preamble.generation, preamble.number]);
-        if self.store.create(&path, segment.clone()).await? {
-            return Ok(true);
-        }
         // An earlier attempt may have succeeded, and lost its reply.
-        let failed = |error| self.store.failure(error);
-        let found = self.store.objects.get(&path).await.map_err(failed)?;
-        Ok(found.meta.size == segment.len() as u64 && found.bytes().await.map_err(failed)? == segment)
+        Ok(self.store.create(&path, segment.clone()).await? || self.store.holds(&path, &segment).await?)
     }
 
     /// Whether a segment exists.
     pub async fn has(&self, generation: u64, number: u64) -> Result<bool, Failure> {
-        match self.store.objects.head(&self.path(&[generation, number])).await {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::NotFound { .. }) => Ok(false),
-            Err(error) => Err(self.store.failure(error)),
-        }
+        self.store.has(&self.path(&[generation, number])).await
     }
 
     /// Fails if the server lets an object be created twice.
@@ -251,12 +258,7 @@ impl Repository {
 
     /// Deletes a segment, if it exists.
     pub async fn delete(&self, generation: u64, number: u64) -> Result<(), Failure> {
-        let path = self.path(&[generation, number]);
-        self.store.remove_leftovers(&path);
-        match self.store.objects.delete(&path).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.store.failure(error)),
-        }
+        self.store.delete(&self.path(&[generation, number])).await
     }
 
     /// The path of this part, of a generation in it, or of a segment in that.
@@ -284,10 +286,7 @@ impl Repository {
 
     /// The first bytes of an object.
     async fn read(&self, path: &Path, bytes: u64) -> Result<Bytes, SegmentError> {
-        self.store.objects.get_range(path, 0..bytes).await.map_err(|error| match error {
-            object_store::Error::NotFound { .. } => SegmentError::new(path, Defect::Missing),
-            error => self.store.failure(error).into(),
-        })
+        self.store.read(path, bytes).await?.ok_or_else(|| SegmentError::new(path, Defect::Missing))
     }
 }
 
@@ -310,5 +309,5 @@ fn parse_number(name: &str) -> Option<u64> {
     if name.len() != NAME_DIGITS || !name.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    name.parse::<u64>().ok().filter(|number| *number > 0)
+    name.parse::<u64>().ok().filter(|number| (1..=NUMBER_MAX).contains(number))
 }

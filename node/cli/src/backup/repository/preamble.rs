@@ -1,16 +1,20 @@
 //! The unencrypted start of a segment, from which a writer resumes and a restore selects its point.
 //!
 //! ```text
-//! segment = MAGIC 8 | version 1 | length 4 | preamble | hash 32 | body
+//! segment = MAGIC 8 | version 1 | length 4 | preamble | annex | hash 32 | body
 //! ```
 //!
 //! The hash is the BLAKE3 of all preceding bytes. The preamble has the hashes of the body and of the previous
-//! segment, so one hash covers the generation up to here. It holds no key, value or keyspace name.
-//! postcard is positional, so a change to these types needs a new version. Every version keeps this frame, so
-//! that the hash tells a newer segment from a corrupt one.
+//! segment, so one hash covers the generation up to here. It reveals no key, value or keyspace name of an
+//! encrypted repository. postcard is positional, so new content goes into the [`annex`], or needs a new
+//! version. Every version keeps this frame, so that the hash tells a newer segment from a corrupt one.
 
+use super::age::{self, AgeIdentity};
+use super::annex;
+use super::progress::{OmittedKeyspaces, Progress, SegmentKind};
 use crate::bulk::saved::BackupPart;
-use anser_model::KeyspaceId;
+use crate::failure::Failure;
+use anser_model::{KeyspaceId, KeyspaceName};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -68,149 +72,39 @@ pub struct Preamble {
     pub hash: Hash,
 }
 
-/// The origin of a segment's items, and the kind of the point that they lead to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SegmentKind {
-    /// The feeds. The items apply to all later points.
-    Round,
-    /// A snapshot. The items apply only to the exact point that names the segment, if there is one.
-    Exact,
-}
-
-/// How far a generation has been written.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Progress {
-    /// The keyspaces, in the order of the body's header.
-    pub keyspaces: Vec<KeyspaceProgress>,
-    /// The start of the unfinished round, if there is one.
-    pub open_round: Option<PointStart>,
-    pub first_round: Option<Point>,
-    pub newest_round: Option<Point>,
-    pub first_exact: Option<Point>,
-    pub newest_exact: Option<Point>,
-    /// Since when the generation has a point of each kind that it can have, and so replaces the older ones.
-    pub complete_ms: Option<u64>,
-    /// The cost of reading the segments of the first round, and the later ones, in bytes.
-    pub first_weight: u64,
-    pub later_weight: u64,
-    /// The newest segment whose writer could read the access rules.
-    pub access: Option<SavedAccess>,
-}
-
-/// A segment that has the cluster's access rules, and its time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SavedAccess {
-    pub segment: u64,
-    pub time_ms: u64,
-}
-
-/// How far a keyspace's feed has been read.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyspaceProgress {
-    pub id: KeyspaceId,
-    /// The cursor after the last complete batch, rounded down so that it holds no key.
-    pub cursor: Option<String>,
-    /// Whether the unfinished round has passed the keyspace.
-    pub is_read: bool,
-    /// The start of the first round that has ended without it, until it catches up. Segment 0 means that
-    /// an earlier generation has its newest round; the time is then at most the end of that round.
-    pub behind_since: Option<PointStart>,
-    /// Its newest points. They are older than the generation's while it is behind.
-    pub round: Option<Point>,
-    pub exact: Option<Point>,
-}
-
-/// The start of a point that is being written.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PointStart {
-    pub segment: u64,
-    pub time_ms: u64,
-}
-
-/// A state that can be restored. Its times are Unix times in milliseconds, by the writer's clock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Point {
-    /// The segments that were written for it. It also needs all earlier segments of rounds.
-    pub first_segment: u64,
-    pub last_segment: u64,
-    /// It has every write that a majority held at this time, or a newer state of that key.
-    pub started_ms: u64,
-    /// It has no write that began after this time.
-    pub ended_ms: u64,
-}
-
-impl SegmentKind {
-    /// The name in reports and metrics.
-    pub fn name(self) -> &'static str {
-        match self {
-            SegmentKind::Round => "round",
-            SegmentKind::Exact => "exact",
+impl OmittedKeyspaces {
+    /// The record for a segment that is encrypted for these recipients.
+    pub async fn seal(
+        keyspaces: &[(KeyspaceId, KeyspaceName)],
+        recipients: &[String],
+    ) -> Result<OmittedKeyspaces, Failure> {
+        if keyspaces.is_empty() {
+            return Ok(OmittedKeyspaces::default());
         }
-    }
-}
-
-impl KeyspaceProgress {
-    /// A keyspace of which nothing has been read.
-    pub fn new(id: KeyspaceId) -> KeyspaceProgress {
-        KeyspaceProgress { id, cursor: None, is_read: false, behind_since: None, round: None, exact: None }
-    }
-
-    /// The time of its newest round, which may be in an earlier generation.
-    pub fn saved_ms(&self) -> Option<u64> {
-        let inherited = self.behind_since.filter(|start| start.segment == 0);
-        self.round.map(|point| point.ended_ms).or(inherited.map(|start| start.time_ms))
-    }
-}
-
-impl Progress {
-    /// The keyspaces that have a point.
-    pub fn saved_ids(&self) -> Vec<KeyspaceId> {
-        self.keyspaces.iter().filter(|known| known.round.is_some()).map(|known| known.id).collect()
-    }
-
-    /// The end of the newest point of the keyspace that is furthest behind. One without a round counts from
-    /// the start of its copy.
-    pub fn covered_ms(&self, kind: SegmentKind) -> Option<u64> {
-        let times_ms = self.keyspaces.iter().filter_map(|known| match (kind, known.round) {
-            (SegmentKind::Round, Some(point)) => Some(point.ended_ms),
-            (SegmentKind::Round, None) => known.behind_since.map(|start| start.time_ms),
-            (SegmentKind::Exact, _) => known.exact.map(|point| point.ended_ms),
-        });
-        Some(times_ms.fold(self.newest(kind)?.ended_ms, u64::min))
-    }
-
-    /// The keyspaces of which `predecessor` got a later round while this generation was being copied.
-    pub fn overtaken_by(&self, predecessor: &Progress) -> Vec<KeyspaceId> {
-        let mut overtaken = Vec::new();
-        for known in &self.keyspaces {
-            let old = predecessor.keyspaces.iter().find(|old| old.id == known.id);
-            // A round that the predecessor has dated after the copy comes from a wrong clock.
-            if let Some(own) = self.early_round(known)
-                && let Some(other) = old.and_then(|old| self.early_round(old))
-                && other.started_ms > own.started_ms
-            {
-                overtaken.push(known.id);
-            }
-        }
-        overtaken
-    }
-
-    /// A keyspace's round, unless it ended after this generation became complete.
-    pub fn early_round(&self, known: &KeyspaceProgress) -> Option<Point> {
-        let end_ms = self.complete_ms.unwrap_or(self.newest_round?.ended_ms);
-        known.round.filter(|point| point.ended_ms <= end_ms)
-    }
-
-    /// The newest point of a kind.
-    pub fn newest(&self, kind: SegmentKind) -> Option<Point> {
-        match kind {
-            SegmentKind::Round => self.newest_round,
-            SegmentKind::Exact => self.newest_exact,
-        }
+        let (ids, names): (Vec<KeyspaceId>, Vec<KeyspaceName>) = keyspaces.iter().cloned().unzip();
+        let plain = postcard::to_allocvec(&names).map_err(Failure::bug)?;
+        let sealed_names =
+            if recipients.is_empty() { plain } else { age::encrypt(&plain, recipients).await? };
+        Ok(OmittedKeyspaces { ids, sealed_names })
     }
 }
 
 impl Preamble {
+    /// The names of the omitted keyspaces, in the order of their IDs.
+    pub async fn omitted_names(&self, identities: &[AgeIdentity]) -> Result<Vec<KeyspaceName>, Failure> {
+        let OmittedKeyspaces { ids, sealed_names } = &self.progress.omitted;
+        if ids.is_empty() {
+            return Ok(Vec::new());
+        }
+        let plain = if self.is_encrypted {
+            age::decrypt(sealed_names, identities).await?
+        } else {
+            sealed_names.clone()
+        };
+        postcard::from_bytes(&plain)
+            .map_err(|_| Failure::usage("the names of the omitted keyspaces are corrupt"))
+    }
+
     /// The state of a generation before its first segment. It is never stored.
     pub fn origin(cluster_id: String, part: BackupPart, generation: u64) -> Preamble {
         Preamble {
@@ -245,7 +139,9 @@ impl Preamble {
     pub fn seal(&mut self, body: &[u8]) -> Bytes {
         self.body_bytes = body.len() as u64;
         self.body_hash = blake3::hash(body).into();
-        let mut segment = match postcard::to_allocvec(&*self) {
+        let encoded =
+            postcard::to_allocvec(&*self).and_then(|encoded| annex::append(&self.progress, encoded));
+        let mut segment = match encoded {
             Ok(encoded) => frame(&encoded),
             Err(error) => unreachable!("postcard encodes every preamble into a vector: {error}"),
         };
@@ -280,7 +176,9 @@ impl Preamble {
             return Err(Defect::Version(version));
         }
         let encoded = hashed.get(PREFIX_BYTES..).unwrap_or_default();
-        let preamble: Preamble = postcard::from_bytes(encoded).map_err(|_| Defect::Corrupt)?;
+        let (mut preamble, rest) =
+            postcard::take_from_bytes::<Preamble>(encoded).map_err(|_| Defect::Corrupt)?;
+        annex::apply(rest, &mut preamble.progress)?;
         let body_bytes = segment_bytes.saturating_sub(offset as u64);
         if body_bytes < preamble.body_bytes {
             return Err(Defect::Truncated);

@@ -54,12 +54,11 @@ fn preamble_has_its_golden_bytes() {
     let point =
         |n: u64| Some(Point { first_segment: n, last_segment: n + 1, started_ms: n + 2, ended_ms: n + 3 });
     let keyspace = KeyspaceProgress {
-        id: KeyspaceId(8),
         cursor: Some("c".to_owned()),
         is_read: true,
         behind_since: Some(PointStart { segment: 26, time_ms: 27 }),
         round: point(28),
-        exact: None,
+        ..KeyspaceProgress::new(KeyspaceId(8))
     };
     let progress = Progress {
         keyspaces: vec![keyspace],
@@ -72,6 +71,7 @@ fn preamble_has_its_golden_bytes() {
         first_weight: 24,
         later_weight: 25,
         access: Some(SavedAccess { segment: 32, time_ms: 33 }),
+        ..Progress::default()
     };
     let encoded = golden("preamble");
     let mut segment = b"\x89ANSERSG\x01".to_vec();
@@ -95,6 +95,53 @@ fn preamble_has_its_golden_bytes() {
     };
     assert_eq!(Preamble::decode(&segment, segment.len() as u64), Ok(expected));
     assert!(read_segment(&encoded));
+}
+
+/// Decodes the golden preamble, followed by these bytes.
+fn with_annex(annex: &[u8]) -> Result<Preamble, Defect> {
+    let segment = preamble::frame(&[&golden("preamble"), annex].concat());
+    Preamble::decode(&segment, segment.len() as u64)
+}
+
+#[tokio::test]
+async fn annex_has_its_golden_bytes() {
+    let annex = golden("annex");
+    let mut preamble = Preamble { is_encrypted: false, ..with_annex(&annex).unwrap() };
+    let mut expected = with_annex(&[]).unwrap().progress;
+    let name = anser_model::KeyspaceName::default();
+    expected.scope = RepositoryScope::All;
+    expected.omitted = OmittedKeyspaces::seal(&[(KeyspaceId(34), name.clone())], &[]).await.unwrap();
+    expected.existing = vec![KeyspaceId(38)];
+    expected.gaps = vec![Gap { from_ms: 35, to_ms: 36 }];
+    expected.keyspaces[0].is_copied = true;
+    expected.keyspaces[0].site_change = Some(SiteChange { from: Some("dc".to_owned()), before_ms: 37 });
+    assert_eq!(preamble.progress, expected);
+    assert_eq!(preamble.omitted_names(&[]).await, Ok(vec![name]));
+    let sealed = preamble.seal(b"");
+    assert!(sealed[..sealed.len() - blake3::OUT_LEN].ends_with(&annex));
+    assert!(read_segment(&[golden("preamble"), annex].concat()));
+}
+
+#[test]
+fn annex_can_be_extended_but_not_truncated() {
+    let annex = golden("annex");
+    assert_eq!(with_annex(&[&annex, b"later".as_slice()].concat()).unwrap().progress.gaps.len(), 1);
+    assert_eq!(with_annex(&[2]), Err(Defect::Version(2)));
+    for end in 1..annex.len() {
+        assert_eq!(with_annex(&annex[..end]), Err(Defect::Corrupt), "{end}");
+    }
+}
+
+#[test]
+fn only_the_longest_gaps_are_recorded() {
+    let mut progress = Progress::default();
+    let mut ended_ms = 0;
+    for minutes in [0, 600].into_iter().chain(1..40) {
+        ended_ms += minutes * 60_000;
+        progress.add_round(Point { first_segment: 1, last_segment: 1, started_ms: 0, ended_ms });
+    }
+    let minutes: Vec<u64> = progress.gaps.iter().map(|gap| (gap.to_ms - gap.from_ms) / 60_000).collect();
+    assert_eq!(minutes, [600].into_iter().chain(25..40).collect::<Vec<u64>>());
 }
 
 #[test]
@@ -163,6 +210,8 @@ async fn stray_files_are_ignored() {
     let root = directory.path();
     for parent in [root.to_path_buf(), root.join("0000000001")] {
         fs::write(parent.join("Icon\r"), "stray").unwrap();
+        fs::write(parent.join("1800000000"), "named by its time").unwrap();
+        fs::create_dir(parent.join("1800000001")).unwrap();
         std::os::unix::fs::symlink("loop", parent.join("loop")).unwrap();
         // Some file systems refuse invalid UTF-8.
         _ = fs::write(parent.join(OsStr::from_bytes(b"caf\xe9")), "stray");
@@ -190,37 +239,6 @@ async fn foreign_segments_are_refused() {
         let error = repository.fetch(&generation, 2, Some(&first)).await.unwrap_err();
         assert!(matches!(error, SegmentError::Damaged { defect, .. } if defect == expected), "{error}");
     }
-}
-
-#[tokio::test]
-async fn last_points_before_a_time_are_selected() {
-    let (_directory, repository) = empty();
-    write_points(&repository, 1, &[10, 13, 20, 30, 33, 40]).await;
-    write_points(&repository, 2, &[42, 45, 50]).await;
-    let find = async |before_ms: u64, per_key: bool| {
-        let points = repository.find_points(before_ms, per_key).await.ok();
-        points.map(|points| (points.round.ended_ms, points.exact.map(|exact| exact.ended_ms)))
-    };
-    assert_eq!(find(9, false).await, None);
-    assert_eq!(find(12, false).await, Some((10, None)));
-    assert_eq!(find(32, false).await, Some((30, Some(13))));
-    assert_eq!(find(33, false).await, Some((30, Some(33))));
-    assert_eq!(find(44, false).await, Some((40, Some(33))));
-    assert_eq!(find(44, true).await, Some((42, None)));
-    assert_eq!(find(u64::MAX, false).await, Some((50, Some(45))));
-    // Damage hides no earlier point, and never selects one in place of a later point.
-    repository.delete(2, 1).await.unwrap();
-    assert_eq!(find(50, false).await, None);
-    repository.delete(1, 4).await.unwrap();
-    assert_eq!(find(20, false).await, Some((20, Some(13))));
-    assert_eq!(find(32, false).await, None);
-}
-
-#[tokio::test]
-async fn several_exact_points_can_follow_one_round() {
-    let (_directory, repository) = empty();
-    write_points(&repository, 1, &[10, 13, 15, 17]).await;
-    assert_eq!(repository.find_points(14, false).await.unwrap().exact.unwrap().ended_ms, 13);
 }
 
 #[tokio::test]

@@ -113,6 +113,12 @@ impl FeedCursor {
         self.cluster == cluster && self.keyspace == keyspace
     }
 
+    /// The data centre whose replicas were read; `None` for all.
+    #[doc(hidden)]
+    pub fn site(&self) -> Option<&DcName> {
+        self.site.as_ref()
+    }
+
     /// The part for which the checkpoints hold.
     #[doc(hidden)]
     pub fn part(&self) -> FeedPart {

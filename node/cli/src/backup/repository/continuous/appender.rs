@@ -338,8 +338,7 @@ impl Appender {
         if !is_point {
             return Ok(());
         }
-        self.progress.first_round.get_or_insert(point);
-        self.progress.newest_round = Some(point);
+        self.progress.add_round(point);
         self.store_point(point).await
     }
 

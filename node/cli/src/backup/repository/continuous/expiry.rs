@@ -1,17 +1,15 @@
 //! Deletes the generations that `--keep-for` no longer needs.
 //!
-//! Invariant (I-307): a generation is deleted only if a later, verified one has been complete for that
-//! long. Its segments go from the newest to the oldest, so an interrupted deletion leaves no gap.
-//! The later one must have had the same kinds of points, for each keyspace that exists or that it lists.
+//! Invariant (I-307): a generation is deleted only after its replacement has been verified. Its segments go
+//! from the newest to the oldest, so an interrupted deletion leaves no gap.
 
-use super::age_of;
-use super::generations::intact_end;
-use crate::backup::repository::{Generation, Preamble, Progress, Repository, SegmentError};
+use crate::backup::repository::retention::{Expired, GenerationState, RetentionRule, choose_expired};
+use crate::backup::repository::{Generation, Preamble, Repository, SegmentError};
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 /// The longest interval between searches for an expired generation. Each lists a few generations.
@@ -93,63 +91,53 @@ impl Expiry {
         Ok(())
     }
 
-    /// Whether `later` had, by `time_ms`, each kind of point that `older` has of the needed keyspaces.
-    fn has_kept(&self, later: &Progress, older: &Progress, time_ms: u64) -> bool {
-        if !later.overtaken_by(older).is_empty() {
-            return false;
-        }
-        older.keyspaces.iter().filter(|saved| saved.round.is_some()).all(|saved| {
-            let Some(kept) = later.keyspaces.iter().find(|kept| kept.id == saved.id) else {
-                return !self.existing.contains(&saved.id);
-            };
-            let has_exact = kept.exact.is_some_and(|point| point.ended_ms <= time_ms);
-            kept.round.is_some() && (has_exact || saved.exact.is_none())
-        })
-    }
-
-    /// The index of an older generation that `generation`, which ends with `last`, has replaced throughout
-    /// the retention. A keyspace may have joined it late.
-    async fn find_replaced(
-        &self,
-        generation: &Generation,
-        last: &Progress,
-        older: &[(Generation, Progress)],
-    ) -> Result<Option<usize>, Failure> {
-        let start_ms = now_ms().saturating_sub(self.keep_for.as_millis().try_into().unwrap_or(u64::MAX));
-        // The verification reports damage. A failure here would hide the later generations.
-        let (_damage, at_start) = self.repository.bisect(generation, start_ms).await?;
-        let at_start = at_start.map(|preamble| preamble.progress).unwrap_or_default();
-        Ok(older.iter().position(|(_, saved)| {
-            self.has_kept(&at_start, saved, start_ms) && self.has_kept(last, saved, u64::MAX)
-        }))
-    }
-
     /// An expired generation, and the one that replaces it.
     async fn search(&self) -> Result<Option<(Generation, Generation)>, Failure> {
-        // The newest access rules stay, even if later writers could not read any.
-        let spared = self.repository.find_access(drop).await?.map(|(generation, _)| generation.number);
-        let mut older: Vec<(Generation, Progress)> = Vec::new();
+        let keep_for_ms = u64::try_from(self.keep_for.as_millis()).unwrap_or(u64::MAX);
+        let access = self.repository.find_access(drop).await?;
+        let rule = RetentionRule {
+            start_ms: now_ms().saturating_sub(keep_for_ms),
+            existing: &self.existing,
+            access_generation: access.map(|(generation, _)| generation.number),
+        };
+        let mut generations: BTreeMap<u64, Generation> = BTreeMap::new();
+        let mut states: Vec<GenerationState> = Vec::new();
         for number in self.repository.generations().await? {
             let generation = self.repository.generation(number).await?;
-            let last = self.repository.last_readable(&generation, drop).await?;
-            let last = last.map(|last| last.progress).unwrap_or_default();
-            if !older.is_empty() && !self.damaged.contains(&number) {
-                let newest = intact_end(&self.repository, &generation).await;
-                match newest.map(|newest| newest.progress.complete_ms) {
-                    Ok(Some(complete_ms)) if age_of(complete_ms) >= self.keep_for => {
-                        if let Some(index) = self.find_replaced(&generation, &last, &older).await? {
-                            return Ok(Some((older.swap_remove(index).0, generation)));
-                        }
-                    }
-                    Ok(Some(_)) => break,
-                    Ok(None) | Err(SegmentError::Damaged { .. }) => {}
-                    Err(SegmentError::Unreadable(failure)) => return Err(failure),
-                }
+            if generation.segments.is_empty() {
+                continue;
             }
-            if spared != Some(number) && !generation.segments.is_empty() {
-                older.push((generation, last));
+            let state = self.read_state(&generation, rule).await?;
+            // The later generations are younger still.
+            let is_young = state.last.complete_ms.is_some() && !rule.was_complete(&state.last);
+            let is_last = is_young && state.last_ms <= now_ms();
+            states.push(state);
+            generations.insert(number, generation);
+            if let Some(Expired { generation, replacement }) = choose_expired(&states, rule) {
+                return Ok(generations.remove(&generation).zip(generations.remove(&replacement)));
+            }
+            if is_last {
+                break;
             }
         }
         Ok(None)
+    }
+
+    async fn read_state(
+        &self,
+        generation: &Generation,
+        rule: RetentionRule<'_>,
+    ) -> Result<GenerationState, Failure> {
+        let mut state = GenerationState { number: generation.number, ..GenerationState::default() };
+        let Some(last) = self.repository.last_readable(generation, drop).await? else { return Ok(state) };
+        state.is_intact = last.number == generation.last()
+            && last.number == generation.segments.len() as u64
+            && !self.damaged.contains(&generation.number);
+        if state.is_intact && rule.was_complete(&last.progress) {
+            // The verification reports damage. A failure here would hide the later generations.
+            let (_damage, at_start) = self.repository.bisect(generation, rule.start_ms).await?;
+            state.at_start = at_start.map(|preamble| preamble.progress).unwrap_or_default();
+        }
+        Ok(GenerationState { last_ms: last.time_ms, last: last.progress, ..state })
     }
 }

@@ -1,0 +1,67 @@
+//! The part of a preamble that follows its first encoding, within the same hash.
+//!
+//! Readers ignore the bytes after the last part that they know. Release 0.6.0 thus restores a repository with
+//! annexes, and a later release can append another part. A segment without an annex has the default values.
+
+use super::preamble::Defect;
+use super::progress::{Gap, OmittedKeyspaces, Progress, RepositoryScope, SiteChange};
+use anser_model::KeyspaceId;
+use serde::{Deserialize, Serialize};
+
+const VERSION: u8 = 1;
+
+#[derive(Serialize, Deserialize)]
+struct Annex {
+    version: u8,
+    scope: RepositoryScope,
+    omitted: OmittedKeyspaces,
+    existing: Vec<KeyspaceId>,
+    gaps: Vec<Gap>,
+    /// In the order of the preamble's keyspaces.
+    keyspaces: Vec<KeyspaceAnnex>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct KeyspaceAnnex {
+    is_copied: bool,
+    site_change: Option<SiteChange>,
+}
+
+/// Appends the annex of `progress` to an encoded preamble.
+pub(super) fn append(progress: &Progress, encoded: Vec<u8>) -> postcard::Result<Vec<u8>> {
+    let keyspaces = progress
+        .keyspaces
+        .iter()
+        .map(|known| KeyspaceAnnex { is_copied: known.is_copied, site_change: known.site_change.clone() });
+    let annex = Annex {
+        version: VERSION,
+        scope: progress.scope,
+        omitted: progress.omitted.clone(),
+        existing: progress.existing.clone(),
+        gaps: progress.gaps.clone(),
+        keyspaces: keyspaces.collect(),
+    };
+    postcard::to_extend(&annex, encoded)
+}
+
+/// Completes `progress` from the bytes that follow its preamble.
+pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect> {
+    match bytes.first() {
+        None => return Ok(()),
+        Some(&VERSION) => {}
+        Some(&version) => return Err(Defect::Version(version)),
+    }
+    let annex: Annex = postcard::from_bytes(bytes).map_err(|_| Defect::Corrupt)?;
+    if annex.keyspaces.len() != progress.keyspaces.len() {
+        return Err(Defect::Corrupt);
+    }
+    progress.scope = annex.scope;
+    progress.omitted = annex.omitted;
+    progress.existing = annex.existing;
+    progress.gaps = annex.gaps;
+    for (known, annexed) in progress.keyspaces.iter_mut().zip(annex.keyspaces) {
+        known.is_copied = annexed.is_copied;
+        known.site_change = annexed.site_change;
+    }
+    Ok(())
+}
