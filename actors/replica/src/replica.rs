@@ -292,12 +292,13 @@ impl Replica {
             Fact::ClusterProtocol(version) => {
                 shard.disk_space.is_reported = version.supports(Capability::SpaceReports);
                 shard.reports_hidden_writes = version.supports(Capability::HiddenWrites);
+                shard.stores_acceptances = version.supports(Capability::StoredAcceptances);
                 shard.may_extend_pages = version.supports(Capability::PageExtensions);
             }
             Fact::LossAccepted(accepted) => {
                 shard.discard_numbers_after(&accepted, out);
                 recovery.suspects.on_loss_accepted(shard, &accepted.gone, out);
-                transfers.on_loss_accepted(shard, now, &accepted);
+                transfers.on_loss_accepted(shard, now, &accepted, out);
             }
             Fact::BacklogArriving(is_arriving) => transfers.on_backlog_arriving(now, is_arriving),
             Fact::PeersChanged(peers) => transfers.on_peers(shard, now, &peers, out),

@@ -142,6 +142,8 @@ pub(crate) struct Shard {
     pub disk_space: ShardSpace,
     /// Whether every member understands `ReplicaReply::Hidden`.
     pub reports_hidden_writes: bool,
+    /// Whether the data format lets the status slot hold accepted losses.
+    pub stores_acceptances: bool,
     /// Whether every member can decode the extensions of paged collections.
     pub may_extend_pages: bool,
     pub tombstones: TombstoneIndex,
@@ -175,6 +177,7 @@ impl Shard {
             log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: ShardSpace::ENOUGH,
             reports_hidden_writes: false,
+            stores_acceptances: false,
             may_extend_pages: false,
             tombstones: TombstoneIndex::default(),
             gc_delayed_until: Tick(0),

@@ -293,13 +293,22 @@ impl Transfers {
     }
 
     /// An operator has accepted the loss of some replicas, so rebuilds stop waiting for them.
-    pub fn on_loss_accepted(&mut self, shard: &mut Shard, now: Now, accepted: &AcceptedLoss) {
+    pub fn on_loss_accepted(
+        &mut self,
+        shard: &mut Shard,
+        now: Now,
+        accepted: &AcceptedLoss,
+        out: &mut Outbox,
+    ) {
         self.jobs.restrict_sources(now.tick, &accepted.whole);
         if shard.is_serving()
             && let Some(ring) = &shard.assignment
         {
             self.jobs.accept_lost_keys(shard, now, accepted);
             shard.status.accept_loss(&accepted.gone, ring);
+            if shard.stores_acceptances {
+                shard.status.store_intact_sources(&accepted.whole, out);
+            }
             shard.notify(ShardNotice::StatusChanged);
         }
     }

@@ -88,6 +88,8 @@ pub enum Capability {
     PageExtensions,
     /// [Deferrable](anser_model::state::register::RequestExtension::is_deferrable) requests.
     DeferredCleanups,
+    /// The accepted losses in a shard's replica status slot.
+    StoredAcceptances,
 }
 
 impl Capability {
@@ -103,6 +105,7 @@ impl Capability {
             Capability::Objections => Version::FIVE,
             Capability::DamageRecovery | Capability::Streams => Version::SIX,
             Capability::KeptReplies
+            | Capability::StoredAcceptances
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
             | Capability::MessageRuns

@@ -22,7 +22,7 @@ use anser_machine::{
 };
 use anser_model::merkle::TreeId;
 use anser_model::ring::MoveProgress;
-use anser_model::{DirectoryId, PartitionId};
+use anser_model::{DirectoryId, NodeId, PartitionId};
 use anser_storage::Engine;
 use bytes::Bytes;
 use feed::FeedStatus;
@@ -51,6 +51,9 @@ pub(crate) struct ReplicaStatus {
     /// The lost partitions whose rebuild has finished, each with the number of the save that records it, or 0
     /// if a save is due.
     rebuilt: BTreeMap<PartitionId, u64>,
+    /// The sources to which an operator has limited the rebuilds of lost partitions. An entry covers only the
+    /// loss that was accepted, and no later one (I-399).
+    intact_sources: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// These trees stay lost even after their partition has been rebuilt.
     lost_sole: LostSoleReplicas,
     /// Whether `lost_sole` has unsaved trees that a restart could not derive from the ring.
@@ -82,13 +85,14 @@ impl ReplicaStatus {
     /// format.
     pub fn decode(slot: Option<&[u8]>) -> Option<ReplicaStatus> {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
-        let Slot { replicas: slot, writers, holes, keys, lost_log_ends, feeds } = Slot::decode(slot)?;
+        let Slot { replicas: slot, writers, holes, keys, lost_log_ends, feeds, intact_sources } = Slot::decode(slot)?;
         let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
         let lost_sole = LostSoleReplicas::restored(lost_sole);
         Some(ReplicaStatus {
             fence,
             ring_directory,
             lost,
+            intact_sources,
             lost_sole,
             discarded: wiping,
             writers: Writers::restored(writers),
@@ -134,6 +138,7 @@ impl ReplicaStatus {
         self.replaces_lost_directory |= is_replacement || own != named;
         if self.ring_directory.replace(named) != Some(named) && own != named && !is_replacement {
             self.lost.extend(held);
+            self.intact_sources.clear();
             self.feeds.discard(|_| true);
             self.writers.discard_all();
             self.fence = None;
@@ -191,6 +196,21 @@ impl ReplicaStatus {
         let kept = ring.sole_replicas().filter(|tree| !trees.contains(tree));
         let kept: BTreeSet<PartitionId> = kept.map(|tree| tree.partition).collect();
         self.cancel_rebuilds(|at| ring.is_unreplicated(at) && !kept.contains(&at));
+    }
+
+    /// Saves the sources that an operator has accepted for the unfinished rebuilds.
+    pub fn store_intact_sources(&mut self, accepted: &BTreeMap<PartitionId, BTreeSet<NodeId>>, out: &mut Outbox) {
+        let sources = |partition| Some((partition, accepted.get(&partition)?.clone()));
+        let sources: Vec<_> = self.needing_rebuild().filter_map(sources).collect();
+        if !sources.is_empty() {
+            self.intact_sources.extend(sources);
+            self.save(out);
+        }
+    }
+
+    /// The only sources that the rebuild of a partition needs, if an operator has accepted its loss.
+    pub fn intact_sources(&self, partition: PartitionId) -> Option<&BTreeSet<NodeId>> {
+        self.intact_sources.get(&partition)
     }
 
     /// Narrows the loss of a partition to its sole replicas, once the ring has abandoned the move for which
@@ -253,6 +273,7 @@ impl ReplicaStatus {
     fn lose(&mut self, partition: PartitionId) {
         self.lost.insert(partition);
         self.rebuilt.remove(&partition);
+        self.intact_sources.remove(&partition);
         self.writers.discard(partition);
         self.feeds.discard_in(partition, |_| true);
     }
@@ -335,6 +356,8 @@ impl ReplicaStatus {
             lost: self.needing_rebuild().collect(),
             wiping: self.discarded.clone(),
         };
+        self.intact_sources.retain(|partition, _| content.lost.contains(partition));
+        let intact_sources = self.intact_sources.clone();
         let lost_sole = self.lost_sole.begin_save(saves_started);
         if self.writers.has_unsaved_change() {
             self.writers_save = saves_started;
@@ -346,7 +369,7 @@ impl ReplicaStatus {
         self.holes.begin_save(saves_started);
         let (holes, keys) = self.holes.stored();
         let feeds = self.feeds.begin_save(saves_started);
-        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends, feeds }.encode()
+        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends, feeds, intact_sources }.encode()
     }
 
     /// The oldest save in flight is durable. Returns whether more partitions serve now.

@@ -163,6 +163,9 @@ impl Jobs {
                 Some(job) => job.restarted(epoch, now),
                 None => TransferJob::new(epoch, now, now),
             };
+            if matches!(id, JobId::Rebuild(_)) && job.intact.is_none() {
+                job.intact = shard.status.intact_sources(partition).cloned();
+            }
             // Without any source, the job would be complete at once.
             let needs_operator = missing.is_some() && ring.has_sole_replica_in(&id.keys());
             if !needs_operator || job.accepted.is_some() {

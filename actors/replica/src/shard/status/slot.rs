@@ -7,14 +7,16 @@ use super::holes::{StoredHoles, StoredKeys};
 use super::sole_replicas::StoredTrees;
 use super::writers::StoredWriters;
 use crate::shard::fence::Fence;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::PartitionGroup;
-use anser_model::{DirectoryId, PartitionId};
+use anser_model::{DirectoryId, NodeId, PartitionId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+/// From data format 13. Written only while a rebuild follows an accepted loss.
+const FORMAT_WITH_SOURCES: u8 = 7;
 /// From data format 12. Written only while a keyspace has a change feed.
 const FORMAT_WITH_FEEDS: u8 = 6;
 /// From data format 12. Written only while a hole needs it, or once the end of the log was lost.
@@ -44,7 +46,8 @@ pub(super) struct SlotV2 {
     pub lost_sole: StoredTrees,
 }
 
-/// The slot in format 6. Format 5 ends before the feeds, format 4 with the holes, and format 3 before them.
+/// The slot in format 7. Format 6 ends with the feeds, format 5 before them, format 4 with the holes, and
+/// format 3 before them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Slot {
     pub replicas: SlotV2,
@@ -53,6 +56,7 @@ pub(super) struct Slot {
     pub keys: StoredKeys,
     pub lost_log_ends: u32,
     pub feeds: StoredFeeds,
+    pub intact_sources: BTreeMap<PartitionId, BTreeSet<NodeId>>,
 }
 
 impl Slot {
@@ -60,7 +64,11 @@ impl Slot {
     pub fn decode(bytes: &[u8]) -> Option<Slot> {
         let (format, rest) = bytes.split_first()?;
         let (replicas, writers) = match *format {
-            FORMAT_WITH_FEEDS => return read(rest),
+            FORMAT_WITH_SOURCES => return read(rest),
+            FORMAT_WITH_FEEDS => {
+                let (replicas, writers, holes, keys, lost_log_ends, feeds) = read(rest)?;
+                return Some(Slot { replicas, writers, holes, keys, lost_log_ends, feeds, ..Slot::default() });
+            }
             FORMAT_WITH_KEYS => {
                 let (replicas, writers, holes, keys, lost_log_ends) = read(rest)?;
                 return Some(Slot { replicas, writers, holes, keys, lost_log_ends, ..Slot::default() });
@@ -82,9 +90,12 @@ impl Slot {
     }
 
     pub fn encode(&self) -> Bytes {
-        let Slot { replicas, writers, holes, keys, lost_log_ends, feeds } = self;
-        let written = if !feeds.is_empty() {
-            postcard::to_extend(self, Vec::from([FORMAT_WITH_FEEDS]))
+        let Slot { replicas, writers, holes, keys, lost_log_ends, feeds, intact_sources } = self;
+        let written = if !intact_sources.is_empty() {
+            postcard::to_extend(self, Vec::from([FORMAT_WITH_SOURCES]))
+        } else if !feeds.is_empty() {
+            let fields = (replicas, writers, holes, keys, lost_log_ends, feeds);
+            postcard::to_extend(&fields, Vec::from([FORMAT_WITH_FEEDS]))
         } else if !keys.is_empty() || *lost_log_ends > 0 {
             let fields = (replicas, writers, holes, keys, lost_log_ends);
             postcard::to_extend(&fields, Vec::from([FORMAT_WITH_KEYS]))

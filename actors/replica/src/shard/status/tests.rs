@@ -219,7 +219,7 @@ fn the_slot_with_keys_matches_its_golden_bytes_and_round_trips() {
 
 proptest::proptest! {
     #[test]
-    fn arbitrary_slots_decode_or_fail(format in 0..7_u8, rest in proptest::collection::vec(0..4_u8, 0..60)) {
+    fn arbitrary_slots_decode_or_fail(format in 0..8_u8, rest in proptest::collection::vec(0..4_u8, 0..60)) {
         if let Some(mut status) = ReplicaStatus::decode(Some(&[&[format][..], &rest].concat())) {
             status.holes.repairs();
             proptest::prop_assert!(ReplicaStatus::decode(Some(&status.begin_save())).is_some());
@@ -237,6 +237,38 @@ fn with_feed() -> ReplicaStatus {
     status.feeds.number(FEED_TREE);
     status.feeds.advance_horizon(FEED_TREE.keyspace, 1000, 300, Lsn(6));
     status
+}
+
+fn with_accepted_loss() -> ReplicaStatus {
+    let mut status = ReplicaStatus::intact();
+    status.lose(PartitionId(3));
+    status.intact_sources.insert(PartitionId(3), [NodeId([7; 16])].into());
+    status
+}
+
+#[test]
+fn slot_with_an_accepted_loss_has_its_golden_bytes() {
+    let before_feeds = b"\x07\x00\x01\x03\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00";
+    let no_feeds = [0; 3];
+    let slot = [&before_feeds[..], &no_feeds, b"\x01\x03\x01", &[7; 16]].concat();
+    assert_eq!(with_accepted_loss().begin_save(), slot);
+    assert_eq!(ReplicaStatus::decode(Some(&slot)).unwrap().begin_save(), slot);
+    assert!((0..slot.len()).all(|length| ReplicaStatus::decode(Some(&slot[..length])).is_none()));
+}
+
+#[test]
+fn acceptance_ends_with_its_rebuild_and_covers_no_later_loss() {
+    let endings: [fn(&mut ReplicaStatus); 3] = [
+        |status| status.finish_rebuild(PartitionId(3)),
+        |status| status.lose(PartitionId(3)),
+        |status| status.bind_directory(OWN, FORMER, partitions(&[3])),
+    ];
+    for end in endings {
+        let mut status = with_accepted_loss();
+        end(&mut status);
+        let restored = ReplicaStatus::decode(Some(&status.begin_save())).unwrap();
+        assert_eq!(restored.intact_sources(PartitionId(3)), None);
+    }
 }
 
 #[test]

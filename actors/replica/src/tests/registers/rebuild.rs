@@ -133,6 +133,23 @@ fn without_half_of_the_replicas_a_rebuild_waits_for_the_operator() {
 }
 
 #[test]
+fn accepted_loss_survives_a_restart_once_the_data_format_can_hold_it() {
+    for (version, survives) in [(anser_proto::Version::SIX, false), (anser_proto::Version::SEVEN, true)] {
+        let mut rebuild = Rebuild::new(replicated(3, 3), &[(2, Peer::Silent), (3, LOST)]);
+        rebuild.bench.step(Event::Fact(Fact::ClusterProtocol(version)));
+        assert!(!rebuild.run_ms(1_000));
+        let whole = [(rebuild.bench.place(&key("k")).partition, [member(2).node].into())].into();
+        let accepted = AcceptedLoss { whole, ..AcceptedLoss::default() };
+        rebuild.bench.step(Event::Fact(Fact::LossAccepted(Arc::new(accepted))));
+        assert!(!rebuild.run_ms(100));
+        rebuild.bench.disk.crash();
+        rebuild.bench = Bench::with_ring(replacement_config(2), rebuild.bench.disk, replicated(3, 3));
+        rebuild.peers.remove(&2);
+        assert_eq!(rebuild.run_ms(LONG_MS), survives);
+    }
+}
+
+#[test]
 fn a_partition_with_both_modes_satisfies_both_rules() {
     let mut ring = replicated(5, 5);
     ring.keyspaces.push(Keyspace { id: KeyspaceId(2), ..ring.keyspaces[0].clone() });
