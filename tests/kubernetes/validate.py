@@ -313,6 +313,20 @@ def check_refusals(plane: ControlPlane) -> None:
         run("helm", "template", "anser", CHART, *DEFAULTS, "--is-upgrade", "--dry-run=server")
 
 
+def check_claim_permissions(plane: ControlPlane) -> None:
+    """The hooks may patch volume claims only in an upgrade that drops a node."""
+    labels = {"anser/dc": "dc1", "app.kubernetes.io/instance": "shrinking"}
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    claim = {"metadata": {"name": "data-shrinking-anser-dc1-3", "labels": labels}, "spec": spec}
+    plane.request("POST", f"{CORE}/persistentvolumeclaims", claim)
+    plane.request("POST", f"{CORE}/secrets", {"metadata": {"name": "shrinking-anser-node-keys"}})
+    for nodes, may_patch in ((4, False), (3, True)):
+        objects = submit("shrinking", *DEFAULTS, f"--set=nodes={nodes}", "--is-upgrade", "--dry-run=server")
+        rules = [rule for item in objects for rule in item.get("rules") or []]
+        (verbs,) = [rule["verbs"] for rule in rules if "persistentvolumeclaims" in rule["resources"]]
+        assert ("patch" in verbs) == may_patch, verbs
+
+
 def main() -> None:
     with control_plane(arguments(__doc__).parse_args().tools) as plane:
         for values in (DEFAULTS, ALL_OPTIONS):
@@ -329,6 +343,7 @@ def main() -> None:
         print("keys and tokens reach only the pods that need them, and scaling restarts no pod")
         check_update_strategies()
         check_quarantine_guard()
+        check_claim_permissions(plane)
         check_released_backup_values()
         print("several data centres get a rollout, and backups a deadline")
         for account in ("default", "vault"):

@@ -70,6 +70,18 @@ labels:
 {{- end }}
 {{- end }}
 
+{{/* Not empty if the release has a volume claim of an unlisted node. Always empty without an API server. */}}
+{{- define "anser.dropsNode" -}}
+{{- $nodes := include "anser.nodes" . | fromYamlArray }}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
+{{- $labels := .metadata.labels | default dict }}
+{{- $isOwn := and (hasKey $labels "anser/dc") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) }}
+{{- if and $isOwn (not (has (trimPrefix "data-" .metadata.name) $nodes)) -}}
+true
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{/* The field selector for all volume claims but those of the listed nodes. */}}
 {{- define "anser.unlistedClaims" -}}
 {{- $terms := list }}

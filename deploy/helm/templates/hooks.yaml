@@ -15,7 +15,11 @@ Installation has its own Job because a rollback reuses stored manifests, in whic
 {{- $namesRelease := regexMatch `^v?0\.[0-9]+\.` (.Values.image.tag | default .Chart.AppVersion) }}
 {{- $labelsPods := or (include "anser.withdrawsPods" .) (and $labelsClaims (not $namesRelease)) }}
 {{- $setsLabels := or $labelsClaims $labelsPods }}
-{{- $claimVerbs := empty .Values.decommission.deleteVolumes | ternary (list "list") (list "list" "patch" "delete") }}
+{{- $claimVerbs := empty .Values.decommission.deleteVolumes | ternary (list "list") (list "list" "delete") }}
+{{- /* Helm's own account needs every permission that it grants, so other upgrades go without this one. */}}
+{{- if and $labelsClaims (include "anser.dropsNode" .) }}
+{{- $claimVerbs = append $claimVerbs "patch" }}
+{{- end }}
 {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" $claimVerbs) }}
 {{- if include "anser.hasRollout" . }}
 {{- $rules = append $rules (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "patch") "resourceNames" (include "anser.statefulSets" . | fromYamlArray)) }}

@@ -136,6 +136,10 @@ impl Response {
         self.status == 404
     }
 
+    pub fn is_forbidden(&self) -> bool {
+        self.status == 403
+    }
+
     /// The body, or the server's reason for refusing the request.
     pub fn success(self) -> Result<Vec<u8>> {
         if (200..300).contains(&self.status) {

@@ -14,7 +14,7 @@ use crate::cluster::reconcile::ReconcileArgs;
 use crate::failure::Failure;
 use crate::interruption::interruptible;
 use crate::output;
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use serde_json::json;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -123,6 +123,14 @@ async fn label_claim(api: &Api, claim: &str, quarantined: Option<&[String]>) -> 
     let response = api.request("PATCH", &api.claim(claim), Some(&patch)).await?;
     if response.is_not_found() {
         return Ok(());
+    }
+    // A rollback and `helm template` cannot foresee that they drop a node, so their Role has no `patch`.
+    if response.is_forbidden() {
+        let Some(reason) = reason else { return Ok(()) };
+        bail!(
+            "this Job may not label the volume claim {claim}, {reason}; no node was removed; lower the node \
+             count with `helm upgrade`, or set decommission.deleteVolumes=false"
+        );
     }
     response.success().with_context(|| format!("cannot label the volume claim {claim}"))?;
     if let Some(reason) = reason {
