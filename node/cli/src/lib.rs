@@ -29,6 +29,7 @@ mod node;
 mod output;
 mod parse;
 mod password;
+mod patience;
 mod platform;
 mod ring_error;
 mod store;

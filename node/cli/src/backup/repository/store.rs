@@ -1,21 +1,31 @@
 //! The directory or bucket beneath a repository.
 //!
 //! Invariant (I-305): an object is created whole and durably, and never replaced.
+//! Invariant (I-395): an object of a bucket counts as missing only if a listing lacks it. A proxy without a
+//! route answers 404 to everything, and a bucket can answer 403 for an object that does not exist.
+
+mod directory;
+mod errors;
+#[cfg(test)]
+mod requests;
 
 use crate::failure::{Failure, FailureKind};
+use crate::patience::Patience;
 use bytes::Bytes;
 use futures_util::StreamExt;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
-use object_store::{ClientConfigKey, Error, ObjectStore, PutMode, RetryConfig};
+use object_store::{ClientConfigKey, Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig};
+use reqwest::StatusCode;
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, Metadata};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The time limit of a request, unless `AWS_TIMEOUT` sets one.
@@ -23,8 +33,6 @@ const REQUEST_TIMEOUT: &str = "60s";
 /// The bounds of a request's retries. The library's own would hide a wrong endpoint for minutes.
 const RETRIES_MAX: usize = 6;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
-/// Most temporary files that are removed beside a new file.
-const LEFTOVERS_MAX: usize = 1000;
 
 /// The objects below a repository's URL.
 #[derive(Clone, Debug)]
@@ -32,6 +40,28 @@ pub(super) struct Store {
     pub objects: Arc<dyn ObjectStore>,
     /// `None` for a bucket.
     pub directory: Option<PathBuf>,
+    /// `None` for a directory.
+    bucket: Option<Arc<Bucket>>,
+    /// Whether puts go without a condition.
+    is_single_writer: bool,
+    patience: Option<Arc<Patience>>,
+}
+
+/// What the clones of a store know of their bucket.
+struct Bucket {
+    /// A client whose puts have a checksum header. Object Lock needs that, and some servers refuse it.
+    checksummed: Box<dyn ObjectStore>,
+    needs_checksums: AtomicBool,
+    /// Whether a read has succeeded, so that a later failure is an outage and not a wrong setting.
+    has_answered: AtomicBool,
+    /// The credentials that no error may show.
+    secrets: Vec<String>,
+}
+
+impl std::fmt::Debug for Bucket {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Bucket").finish_non_exhaustive()
+    }
 }
 
 impl Store {
@@ -51,7 +81,13 @@ impl Store {
                 let directory = fs::canonicalize(url).map_err(Failure::usage)?;
                 let files = LocalFileSystem::new_with_prefix(&directory).map_err(Failure::usage)?;
                 let objects = Arc::new(files.with_fsync(true).with_automatic_cleanup(true));
-                Ok(Store { objects, directory: Some(directory) })
+                Ok(Store {
+                    objects,
+                    directory: Some(directory),
+                    bucket: None,
+                    is_single_writer: false,
+                    patience: None,
+                })
             }
         }
     }
@@ -102,33 +138,161 @@ impl Store {
         let _installed = rustls::crypto::ring::default_provider().install_default();
         let retry =
             RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..Default::default() };
-        let built = builder.with_bucket_name(bucket).with_retry(retry).build().map_err(|error| {
-            Failure::usage(describe(error)).and("check the AWS_* variables and the system's CA certificates")
-        })?;
-        Ok(Store { objects: Arc::new(PrefixStore::new(built, prefix)), directory: None })
+        let builder = builder.with_bucket_name(bucket).with_retry(retry);
+        let secrets = [AmazonS3ConfigKey::Token, AmazonS3ConfigKey::SecretAccessKey];
+        let secrets: Vec<String> = secrets.iter().filter_map(|key| builder.get_config_value(key)).collect();
+        let failed = |error| {
+            let failure = Failure::usage(errors::describe(&error, &secrets));
+            failure.and("check the AWS_* variables and the system's CA certificates")
+        };
+        let plain = builder.clone().build().map_err(failed)?;
+        let builder = builder.with_credentials(Arc::clone(plain.credentials()));
+        let checksummed = builder.with_checksum_algorithm(Checksum::SHA256).build().map_err(failed)?;
+        let bucket = Bucket {
+            checksummed: Box::new(PrefixStore::new(checksummed, prefix.clone())),
+            needs_checksums: AtomicBool::new(false),
+            has_answered: AtomicBool::new(false),
+            secrets,
+        };
+        Ok(Store {
+            objects: Arc::new(PrefixStore::new(plain, prefix)),
+            directory: None,
+            bucket: Some(Arc::new(bucket)),
+            is_single_writer: false,
+            patience: None,
+        })
+    }
+
+    /// A store that needs no conditional puts. It looks for an object before it creates it, which protects
+    /// the object only if no two writers run at once.
+    pub fn for_single_writer(self) -> Store {
+        Store { is_single_writer: true, ..self }
+    }
+
+    /// A store that repeats each failed read or listing for this long, once the bucket has answered.
+    pub fn retrying_for(self, limit: Duration) -> Store {
+        Store { patience: Some(Arc::new(Patience::new("the bucket", limit))), ..self }
     }
 
     /// Creates an object. Returns `false`, and changes nothing, if it exists.
     pub async fn create(&self, path: &Path, content: Bytes) -> Result<bool, Failure> {
-        match self.objects.put_opts(path, content.into(), PutMode::Create.into()).await {
-            Ok(_) => {
-                self.remove_leftovers(path);
-                Ok(true)
+        let created = match (&self.bucket, &self.directory) {
+            (Some(_), _) if self.is_single_writer && self.has(path).await? => Ok(false),
+            (Some(bucket), _) => self.put(bucket, path, content).await,
+            (None, root) => {
+                let root = root.clone().unwrap_or_default();
+                let name = path.to_string();
+                let create = move || directory::create(&root, &name, &content);
+                let created = tokio::task::spawn_blocking(create).await.map_err(Failure::bug)?;
+                created.map_err(|error| {
+                    let error = io::Error::new(error.kind(), format!("cannot create {path}: {error}"));
+                    Error::Generic { store: "directory", source: Box::new(error) }
+                })
             }
-            Err(Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(self.failure(error)),
+        };
+        created.map_err(|error| self.failure(error))
+    }
+
+    async fn put(&self, bucket: &Bucket, path: &Path, content: Bytes) -> Result<bool, Error> {
+        let mode = if self.is_single_writer { PutMode::Overwrite } else { PutMode::Create };
+        let outcome = |result| match result {
+            Ok(_) => Ok(true),
+            Err(Error::AlreadyExists { .. }) if !self.is_single_writer => Ok(false),
+            Err(error) => Err(error),
+        };
+        if !bucket.needs_checksums.load(Ordering::Relaxed) {
+            match self.objects.put_opts(path, content.clone().into(), mode.clone().into()).await {
+                Err(error) if errors::status(&error) == Some(StatusCode::BAD_REQUEST) => {}
+                result => return outcome(result),
+            }
+        }
+        let created = outcome(bucket.checksummed.put_opts(path, content.into(), mode.into()).await);
+        bucket.needs_checksums.store(created.is_ok(), Ordering::Relaxed);
+        created
+    }
+
+    /// The first bytes of an object; `None` if it is missing.
+    pub async fn read(&self, path: &Path, bytes: u64) -> Result<Option<Bytes>, Failure> {
+        let read = || async {
+            match self.objects.get_range(path, 0..bytes).await {
+                Ok(content) => Ok(Some(content)),
+                Err(error) => self.require_missing(path, error).await.map(|()| None),
+            }
+        };
+        self.patiently(read).await
+    }
+
+    /// Whether an object exists.
+    pub async fn has(&self, path: &Path) -> Result<bool, Failure> {
+        let look = || async {
+            match self.objects.head(path).await {
+                Ok(_) => Ok(true),
+                Err(error) => self.require_missing(path, error).await.map(|()| false),
+            }
+        };
+        self.patiently(look).await
+    }
+
+    /// Whether an existing object has exactly this content.
+    pub async fn holds(&self, path: &Path, content: &Bytes) -> Result<bool, Failure> {
+        let failed = |error| self.failure(error);
+        let found = self.objects.get(path).await.map_err(failed)?;
+        Ok(found.meta.size == content.len() as u64 && found.bytes().await.map_err(failed)? == *content)
+    }
+
+    /// Deletes an object, if it exists.
+    pub async fn delete(&self, path: &Path) -> Result<(), Failure> {
+        self.remove_leftovers(path);
+        match self.objects.delete(path).await {
+            Ok(()) => Ok(()),
+            Err(error) => self.require_missing(path, error).await,
         }
     }
 
-    /// Removes the temporary files of killed writers, which the library neither lists nor deletes. That is
-    /// safe only once the object exists, since no running writer can then publish its file.
+    /// Removes the temporary files of killed writers, beside an object that exists.
     pub fn remove_leftovers(&self, path: &Path) {
-        let Some(directory) = &self.directory else { return };
-        for attempt in 1..=LEFTOVERS_MAX {
-            if fs::remove_file(directory.join(format!("{path}#{attempt}"))).is_err() {
-                break;
+        if let Some(root) = &self.directory {
+            directory::remove_leftovers(&root.join(path.as_ref()));
+        }
+    }
+
+    /// Fails with the error of a request, unless the cause is that its object does not exist.
+    async fn require_missing(&self, path: &Path, error: Error) -> Result<(), Failure> {
+        let is_missing = match &error {
+            Error::NotFound { .. } if self.bucket.is_none() => true,
+            Error::NotFound { .. } | Error::PermissionDenied { .. } if self.bucket.is_some() => {
+                !self.is_listed(path).await.map_err(|error| self.failure(error))?
+            }
+            _ => false,
+        };
+        if is_missing { Ok(()) } else { Err(self.failure(error)) }
+    }
+
+    async fn is_listed(&self, path: &Path) -> Result<bool, Error> {
+        let name = path.as_ref();
+        let parent = Path::from(name.rsplit_once('/').map_or("", |(parent, _)| parent));
+        // A name without its last character sorts shortly before it, which keeps the listing short.
+        let offset = Path::from(name.get(..name.len().saturating_sub(1)).unwrap_or_default());
+        let mut objects = self.objects.list_with_offset(Some(&parent), &offset);
+        while let Some(object) = objects.next().await {
+            if object?.location == *path {
+                return Ok(true);
             }
         }
+        Ok(false)
+    }
+
+    async fn patiently<T, F>(&self, request: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let (Some(bucket), Some(patience)) = (&self.bucket, &self.patience) else { return request().await };
+        let may_pass = |failure: &Failure| {
+            failure.kind == FailureKind::Unreachable && bucket.has_answered.load(Ordering::Relaxed)
+        };
+        let reply = patience.retry(may_pass, request).await?;
+        bucket.has_answered.store(true, Ordering::Relaxed);
+        Ok(reply)
     }
 
     /// The parsed names of the directories directly below `path`. Other names are ignored.
@@ -137,13 +301,15 @@ impl Store {
         path: &Path,
         parse: fn(&str) -> Option<T>,
     ) -> Result<Vec<T>, Failure> {
-        if let Some(directory) = &self.directory {
-            let entries = list_directory(directory.join(format!("{path}")), parse).await?;
+        if let Some(root) = &self.directory {
+            let entries = directory::list(root.join(format!("{path}")), parse).await?;
             let directories = entries.into_iter().filter(|(_, metadata)| metadata.is_dir());
             return Ok(directories.map(|(name, _)| name).collect());
         }
-        let listed =
-            self.objects.list_with_delimiter(Some(path)).await.map_err(|error| self.failure(error))?;
+        let list = || async {
+            self.objects.list_with_delimiter(Some(path)).await.map_err(|error| self.failure(error))
+        };
+        let listed = self.patiently(list).await?;
         Ok(listed.common_prefixes.iter().filter_map(Path::filename).filter_map(parse).collect())
     }
 
@@ -153,11 +319,19 @@ impl Store {
         path: &Path,
         parse: fn(&str) -> Option<u64>,
     ) -> Result<BTreeMap<u64, u64>, Failure> {
-        if let Some(directory) = &self.directory {
-            let entries = list_directory(directory.join(format!("{path}")), parse).await?;
+        if let Some(root) = &self.directory {
+            let entries = directory::list(root.join(format!("{path}")), parse).await?;
             let files = entries.into_iter().filter(|(_, metadata)| metadata.is_file());
             return Ok(files.map(|(number, metadata)| (number, metadata.len())).collect());
         }
+        self.patiently(|| self.list_sizes(path, parse)).await
+    }
+
+    async fn list_sizes(
+        &self,
+        path: &Path,
+        parse: fn(&str) -> Option<u64>,
+    ) -> Result<BTreeMap<u64, u64>, Failure> {
         let mut sizes = BTreeMap::new();
         let mut objects = self.objects.list(Some(path));
         while let Some(object) = objects.next().await {
@@ -183,53 +357,19 @@ impl Store {
             Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => {
                 (FailureKind::NotAllowed, "check the credentials and the bucket's policy")
             }
+            _ if errors::status(&error) == Some(StatusCode::NOT_IMPLEMENTED) && !self.is_single_writer => (
+                FailureKind::Unreachable,
+                "if the server has no conditional puts and no two writers can ever run at once, pass \
+                 --single-writer",
+            ),
             _ => (
                 FailureKind::Unreachable,
                 "check that the bucket exists, AWS_ENDPOINT_URL, AWS_REGION and the credentials",
             ),
         };
-        Failure::new(kind, describe(error)).and(advice)
+        let secrets = self.bucket.as_ref().map_or(&[][..], |bucket| &bucket.secrets);
+        Failure::new(kind, errors::describe(&error, secrets)).and(advice)
     }
-}
-
-/// The entries of a directory whose names can be parsed. A missing directory is empty, as in a bucket.
-///
-/// The library's listing fails at any name with a control character or invalid UTF-8.
-async fn list_directory<T: Send + 'static>(
-    directory: PathBuf,
-    parse: fn(&str) -> Option<T>,
-) -> Result<Vec<(T, Metadata)>, Failure> {
-    let list = move || match read_entries(&directory, parse) {
-        Ok(entries) => Ok(entries),
-        Err(error) if is_absent(&error) => Ok(Vec::new()),
-        Err(error) => Err(Failure::usage(format!(
-            "cannot list {}: {error}; check the directory's permissions",
-            directory.display()
-        ))),
-    };
-    tokio::task::spawn_blocking(list).await.map_err(Failure::bug)?
-}
-
-fn read_entries<T>(
-    directory: &std::path::Path,
-    parse: fn(&str) -> Option<T>,
-) -> io::Result<Vec<(T, Metadata)>> {
-    let mut entries = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let Some(name) = entry.file_name().to_str().and_then(parse) else { continue };
-        match fs::metadata(entry.path()) {
-            Ok(metadata) => entries.push((name, metadata)),
-            // A writer has just deleted it, or it is a dangling link.
-            Err(error) if is_absent(&error) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(entries)
-}
-
-fn is_absent(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
 /// `s3:bucket`, `host:/path`, `~/path` and `-` name other places in other tools. As paths, they would leave
@@ -246,13 +386,6 @@ fn is_disk_full(error: &Error) -> bool {
 
 fn is_one_word(text: &str) -> bool {
     text.chars().all(|char| char.is_ascii_graphic())
-}
-
-/// An error with its root cause, such as a refused connection, which the library's text omits.
-fn describe(error: Error) -> String {
-    let text = error.to_string();
-    let cause = anyhow::Error::new(error).root_cause().to_string();
-    if text.contains(&cause) { text } else { format!("{text}: {cause}") }
 }
 
 #[cfg(test)]
