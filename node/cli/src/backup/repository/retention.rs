@@ -5,6 +5,7 @@
 //! that exists or that it lists.
 
 use super::progress::Progress;
+use super::search::{CLOCK_STEP_MS_MAX, end_ms};
 use anser_model::KeyspaceId;
 
 /// What must stay restorable.
@@ -25,7 +26,7 @@ pub struct GenerationState {
     /// The time and the progress of its last readable preamble; the defaults if there is none.
     pub last_ms: u64,
     pub last: Progress,
-    /// The progress of its last preamble without a round that ended within the period.
+    /// The progress at its last point before the period.
     pub at_start: Progress,
     /// Whether no segment is known to be missing or damaged.
     pub is_intact: bool,
@@ -61,6 +62,7 @@ impl RetentionRule<'_> {
             && self.access_generation != Some(older.number)
             // A wrong clock may have dated the later generation before this one.
             && older.last_ms <= self.start_ms
+            && end_ms(&later.at_start).is_none_or(|time_ms| older.last_ms <= time_ms.saturating_add(CLOCK_STEP_MS_MAX))
             && self.has_kept(&later.at_start, &older.last, self.start_ms)
             && self.has_kept(&later.last, &older.last, u64::MAX)
     }

@@ -1,88 +1,48 @@
-//! Finds the last points that ended by a given time, with a binary search of the preambles.
+//! Finds points and access rules with binary searches of the preambles.
 //!
-//! Invariant: damage after that time does not matter, and damage before it never selects an older point.
+//! A restore takes a [`Survey`] of the generations, and [`choose`]s among them.
 
-use super::preamble::{Point, Preamble, SavedAccess};
-use super::{Generation, Repository, SegmentError};
+mod choice;
+#[cfg(test)]
+mod properties;
+mod survey;
+
+use super::{Defect, Generation, Preamble, Repository, SavedAccess, SegmentError};
 use crate::failure::Failure;
-use crate::output;
-
-/// The points of one generation to which a restore returns.
-#[derive(Clone, Debug)]
-pub struct Points {
-    pub generation: Generation,
-    pub round: Point,
-    /// `None` if the generation had none by then.
-    pub exact: Option<Point>,
-}
+pub use choice::{
+    CLOCK_STEP_MS_MAX, Choice, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint, choose,
+    end_ms, last_point,
+};
+pub use survey::{Damage, Survey};
 
 impl Repository {
-    /// The last points that ended at or before `before_ms`. Unless `per_key` is set, a generation that still
-    /// lacked its first exact point gives way to the previous one.
-    pub async fn find_points(&self, before_ms: u64, per_key: bool) -> Result<Points, Failure> {
-        let none = "the repository has no restore point by that time; `anser backup --repository URL --list` \
-                    shows the times that it covers";
-        self.find_points_below(u64::MAX, before_ms, per_key).await?.ok_or_else(|| Failure::usage(none))
-    }
-
-    /// Like [`Self::find_points`], among the generations whose numbers are below `end`.
-    pub async fn find_points_below(
-        &self,
-        end: u64,
-        before_ms: u64,
-        per_key: bool,
-    ) -> Result<Option<Points>, Failure> {
-        let mut incomplete: Option<Points> = None;
-        // The damage of a generation of which not even the start is known.
-        let mut undated: Option<SegmentError> = None;
-        let mut numbers = self.generations().await?;
-        numbers.retain(|number| *number < end);
-        for number in numbers.into_iter().rev() {
-            let generation = self.generation(number).await?;
-            if generation.segments.is_empty() {
-                continue;
-            }
-            match self.preamble(&generation, 1).await {
-                Ok(first) if first.time_ms > before_ms => {
-                    undated = None;
-                    continue;
-                }
-                Ok(_) => {}
-                Err(SegmentError::Unreadable(failure)) => return Err(failure),
-                Err(damage) => {
-                    undated = Some(damage);
-                    continue;
-                }
-            }
-            let Some(at_round) = self.search(&generation, before_ms).await? else { continue };
-            let Some(round) = at_round.progress.newest_round else { continue };
-            // If this generation had ended by then, the point may be in the damaged one.
-            if let Some(damage) = undated.take()
-                && at_round.number == generation.last()
-                && at_round.time_ms < before_ms
-            {
-                return Err(with_intact_time(damage, &at_round));
-            }
-            // The exact points that follow this round can be too late.
-            let mut exact = at_round.progress.newest_exact;
-            while let Some(late) = exact.filter(|point| point.ended_ms > before_ms) {
-                let earlier = self.preamble(&generation, late.first_segment.saturating_sub(1)).await?;
-                exact =
-                    earlier.progress.newest_exact.filter(|point| point.first_segment < late.first_segment);
-            }
-            let points = Points { generation, round, exact };
-            if per_key || at_round.progress.complete_ms.is_some_and(|time_ms| time_ms <= before_ms) {
-                if incomplete.as_ref().is_some_and(|newer| newer.round.started_ms > round.ended_ms) {
-                    output::note("warning: an incomplete generation has later rounds; --per-key selects it");
-                }
-                return Ok(Some(points));
-            }
-            incomplete.get_or_insert(points);
+    /// The latest `--before` that restores some keyspace, and needs none of these damaged segments. Each is
+    /// given by its generation and its number. `None` if there is no such time.
+    pub async fn intact_until(&self, damaged: &[(u64, u64)]) -> Result<Option<u64>, Failure> {
+        let mut survey = Survey::open(self.clone()).await?;
+        for &(generation, segment) in damaged {
+            let defect = Defect::Corrupt;
+            survey.add_damage(Damage { generation, segment, defect, description: String::new() }).await?;
         }
-        match undated {
-            Some(damage) if incomplete.is_none() => Err(damage.into()),
-            _ => Ok(incomplete),
+        let views = survey.views(PointQuery::default()).await?;
+        let states = views.iter().rev().flat_map(|view| [&view.intact_rounds, &view.intact_exacts]);
+        for point in states.flatten().filter_map(last_point) {
+            let query = PointQuery { before_ms: Some(point.ended_ms), generation: None };
+            let views = survey.views(query).await?;
+            let choice = match choose(&views, query) {
+                Err(NoChoice::Ambiguous { newer, .. }) => {
+                    choose(&views, PointQuery { generation: Some(newer), ..query })
+                }
+                choice => choice,
+            };
+            let keyspaces = choice.map(|choice| choice.keyspaces).unwrap_or_default();
+            let points = keyspaces.iter().flat_map(|keyspace| [keyspace.round, keyspace.exact]);
+            let losses: Vec<Loss> = points.filter(|it| it.intact.is_some()).map(|it| it.loss).collect();
+            if !losses.is_empty() && !losses.iter().any(|loss| matches!(loss, Loss::LastPoint(_))) {
+                return Ok(Some(point.ended_ms));
+            }
         }
+        Ok(None)
     }
 
     /// The generation and the number of the segment with the newest access rules. `on_damage` gets the
@@ -124,14 +84,6 @@ impl Repository {
         Ok(None)
     }
 
-    /// The last preamble that has no round which ended after `before_ms`.
-    async fn search(&self, generation: &Generation, before_ms: u64) -> Result<Option<Preamble>, Failure> {
-        match self.bisect(generation, before_ms).await? {
-            (Some(damage), Some(found)) if found.time_ms < before_ms => Err(with_intact_time(damage, &found)),
-            (_, found) => Ok(found),
-        }
-    }
-
     /// A preamble that has no round which ended after `before_ms`. It is the last such preamble, unless the
     /// damage of the following segment is returned with it.
     pub async fn bisect(
@@ -162,13 +114,4 @@ impl Repository {
         }
         Ok((damage, found))
     }
-}
-
-/// Names the latest time that a restore can select despite the damage.
-fn with_intact_time(damage: SegmentError, intact: &Preamble) -> Failure {
-    if intact.progress.newest_round.is_none() {
-        return damage.into();
-    }
-    let time = output::utc_ms(intact.time_ms);
-    Failure::usage(damage).and(format_args!("put the original back, or restore with --before {time}"))
 }

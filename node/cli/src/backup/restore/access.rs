@@ -1,15 +1,26 @@
 //! Restores the grants and revocations of a backup, and reports those that it did not restore.
 //!
-//! Invariant: no name gains access, which the ring enforces, and the restoring operator loses none.
+//! Invariant (I-393): a name gains access only to a keyspace that a restore from a repository has created
+//! again in the cluster that dropped it. A revoked name gains none, and the restoring operator loses none.
 
 use crate::access::{summary, warn_unconfirmed};
+use crate::backup::format::BackupHeader;
 use crate::bulk::preflight;
 use crate::failure::Failure;
 use crate::output;
 use crate::ring_error::explain;
-use anser_client::access::{Access, AccessList, CertificateName, Rights};
+use anser_client::access::{Access, CertificateName, Permission, Rights};
 use anser_client::{Client, KeyspaceName};
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The grants and revocations of a backup.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SavedRules {
+    /// For a repository, its cluster, in which dropped keyspaces get their grants back.
+    cluster_id: Option<String>,
+    rights: BTreeMap<CertificateName, Rights>,
+}
 
 /// What became of the saved rules.
 #[derive(Debug, Default)]
@@ -20,11 +31,47 @@ pub(super) struct AccessReport {
     not_restored: Vec<(CertificateName, String)>,
 }
 
+impl SavedRules {
+    pub fn of_header(header: &BackupHeader) -> SavedRules {
+        let rights = header.access.iter().map(|(name, rights)| (name.clone(), rights.clone()));
+        SavedRules { cluster_id: None, rights: rights.collect() }
+    }
+
+    /// The rules of a repository's segment.
+    pub fn of_segment(header: &BackupHeader) -> SavedRules {
+        SavedRules { cluster_id: Some(header.cluster_id.clone()), ..SavedRules::of_header(header) }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.rights.is_empty()
+    }
+
+    /// Takes the grants of a dropped keyspace from earlier rules. Revoked and unrestricted names stay so.
+    pub fn revive(&mut self, keyspace: &KeyspaceName, earlier: &SavedRules) {
+        for (name, permission) in earlier.grants_of(keyspace) {
+            if let Some(Rights::Granted(grants)) = self.rights.get_mut(name) {
+                grants.insert(keyspace.clone(), permission);
+            }
+        }
+    }
+
+    /// The restricted names that have a grant for a keyspace.
+    pub fn grants_of(&self, keyspace: &KeyspaceName) -> Vec<(&CertificateName, Permission)> {
+        let mut found = Vec::new();
+        for (name, rights) in &self.rights {
+            if let Some((_, permission)) = rights.grants().find(|(granted, _)| *granted == keyspace) {
+                found.push((name, permission));
+            }
+        }
+        found
+    }
+}
+
 impl AccessReport {
     /// Warns that none of the rules is restored.
-    pub fn skipped(saved: &AccessList, reason: &str) -> AccessReport {
+    pub fn skipped(saved: &SavedRules, reason: &str) -> AccessReport {
         output::note(&format!("warning: the backup's grants and revocations are not restored: {reason}"));
-        let not_restored = saved.iter().map(|(name, _)| (name.clone(), reason.to_owned()));
+        let not_restored = saved.rights.keys().map(|name| (name.clone(), reason.to_owned()));
         AccessReport { restored: Vec::new(), not_restored: not_restored.collect() }
     }
 
@@ -44,30 +91,35 @@ impl AccessReport {
 }
 
 /// Restores the rules. `operator` is the name in the client's certificate, if that is an operator's.
+/// `created` are the keyspaces that the restore has created.
 pub(super) async fn restore(
     client: &Client,
     operator: Option<&str>,
-    saved: &AccessList,
+    saved: &SavedRules,
+    created: &[KeyspaceName],
 ) -> Result<AccessReport, Failure> {
     let Some(operator) = operator else {
         return Ok(AccessReport::skipped(saved, "that needs an operator's certificate"));
     };
-    let members = client.cluster().await?.members;
+    let cluster = client.cluster().await?;
     let obstacle = |name: &CertificateName, rights: &Rights| {
         if name.as_str() == operator {
             return Some("it is the name of the operator who restores");
         }
-        let is_member = members.iter().any(|member| member.name.as_str() == name.as_str());
+        let is_member = cluster.members.iter().any(|member| member.name.as_str() == name.as_str());
         (is_member && *rights == Rights::Revoked).then_some("it is the name of a member")
     };
-    let rules = saved.iter().filter(|(name, rights)| obstacle(name, rights).is_none());
+    let rules = saved.rights.iter().filter(|(name, rights)| obstacle(name, rights).is_none());
     let rules: Vec<_> = rules.map(|(name, rights)| (name.clone(), rights.clone())).collect();
+    if saved.cluster_id == Some(cluster.id.clone()) {
+        grant_again(client, saved, created).await?;
+    }
     let Access { list, unconfirmed, .. } = explain(client, client.restore_access(&rules).await).await?;
     warn_unconfirmed(&unconfirmed);
     let keyspaces = preflight::definitions(client).await?;
     let exists = |name: &KeyspaceName| keyspaces.iter().any(|keyspace| keyspace.name == *name);
     let mut report = AccessReport::default();
-    for (name, rights) in saved.iter() {
+    for (name, rights) in &saved.rights {
         let actual = list.rights(name.as_str());
         if actual == Some(rights) {
             report.restored.push(name.clone());
@@ -82,6 +134,20 @@ pub(super) async fn restore(
         report.not_restored.push((name.clone(), reason.to_owned()));
     }
     Ok(report)
+}
+
+/// Returns the grants that the cluster discarded when it dropped the `created` keyspaces. Restoring a name's
+/// rules cannot do that, since a name that is already restricted keeps its rights.
+async fn grant_again(client: &Client, saved: &SavedRules, created: &[KeyspaceName]) -> Result<(), Failure> {
+    let Access { list, .. } = explain(client, client.access().await).await?;
+    for keyspace in created {
+        for (name, permission) in saved.grants_of(keyspace) {
+            if matches!(list.rights(name.as_str()), Some(Rights::Granted(_))) {
+                explain(client, client.grant(name, keyspace, permission).await).await?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Why a name has other rights than the saved ones that the ring has accepted.

@@ -1,8 +1,8 @@
 //! Reads a repository's restore point as if it were a full backup, in two passes.
 //!
-//! The first pass verifies the [`segments`], and has the [`sorter`] put their [`events`] into a temporary
-//! file, except the keys that the first round already has in order. The second reads that round again, and
-//! [`merge`]s the two.
+//! The [`selection`] of points comes first. The first pass verifies the [`segments`], and has the [`sorter`]
+//! put their [`events`] into a temporary file, except the keys that the first round already has in order. The
+//! second reads that round again, and [`merge`]s the two.
 //!
 //! Invariant (I-313): no key is returned before every segment of the point has been verified. Memory does not
 //! grow with the number of keys.
@@ -10,13 +10,20 @@
 mod events;
 mod merge;
 mod meter;
+mod part;
 mod plan;
+mod rules;
 mod segments;
+mod selection;
 mod sorter;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
+use super::access::SavedRules;
+use crate::backup::contents::KeyCounts;
 use crate::backup::format::{BackupBatches, BackupHeader};
+use crate::backup::repository::search::PointQuery;
 use crate::backup::repository::{AgeIdentity, Repository};
 use crate::bulk::saved::BackupPart;
 use crate::clock::now_ms;
@@ -28,11 +35,18 @@ use events::EventReader;
 use indicatif::ProgressBar;
 use merge::{FirstPass, MergedKeys};
 pub(super) use plan::KeyspacePoint;
-use plan::{PointChoice, RestorePlan, parse_time};
+use plan::RestorePlan;
 use segments::SegmentQueue;
+pub(super) use selection::PointSelection;
 use sorter::EventSorter;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// The digits of a Unix time in milliseconds, between the years 2001 and 2286.
+const UNIX_MS_DIGITS: usize = 13;
 
 /// The options of a restore from a repository.
 #[derive(Debug, clap::Args)]
@@ -40,9 +54,13 @@ pub(super) struct PointArgs {
     /// Restore from this repository: s3://BUCKET/PREFIX, or a directory
     #[arg(long, value_name = "URL", conflicts_with_all = ["files", "base"])]
     pub repository: Option<String>,
-    /// Restore the last point that ended by this time: RFC 3339, or a duration ago [default: the newest]
+    /// Restore the last point that ended by this time: RFC 3339, Unix milliseconds, or a duration ago
+    /// [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "files")]
     before: Option<u64>,
+    /// The generation to restore, where a wrong clock has made two of them claim the time
+    #[arg(long, value_name = "N", conflicts_with = "files")]
+    generation: Option<u64>,
     /// Restore linearizable keyspaces to a round, which is newer than an exact point but can hold part of a
     /// transaction
     #[arg(long, conflicts_with = "files")]
@@ -53,26 +71,41 @@ pub(super) struct PointArgs {
     /// Parts of the repository to restore [default: all]
     #[arg(long, value_name = "I/N", value_delimiter = ',', conflicts_with = "files")]
     part: Vec<BackupPart>,
-    /// Directory for the repository's unencrypted temporary files [default: $TMPDIR, or /tmp]
-    #[arg(long, value_name = "DIR", value_parser = parse::path(), conflicts_with = "files")]
+    /// Directory for unencrypted temporary files [default: $TMPDIR, or /tmp]
+    #[arg(long, value_name = "DIR", value_parser = parse::path())]
     scratch: Option<PathBuf>,
 }
 
-/// The restore point of one part of a repository, in one generation.
+/// What the other options of a restore ask of a repository.
+#[derive(Clone, Copy)]
+pub(super) struct PointRequest<'a> {
+    /// Empty for all.
+    pub keyspaces: &'a [KeyspaceName],
+    pub needs_access: bool,
+    /// Whether existing keys are replaced. No older point then stands in for a damaged one.
+    pub overwrites: bool,
+    /// How long a failing request is repeated.
+    pub retry_for: Duration,
+}
+
+/// The points of a restore, after the first pass.
+pub(super) struct VerifiedPoints {
+    pub points: Vec<OpenedPoint>,
+    /// What the points lack of the requested state. The restore ends with this failure.
+    pub shortfall: Option<Failure>,
+}
+
+/// The verified points of one part of a repository, in one generation.
 pub(super) struct OpenedPoint {
     plan: Arc<RestorePlan>,
-    scratch: PathBuf,
-    first_pass: Option<FirstPass>,
+    first_pass: FirstPass,
+    /// Empty, except in the first point of a part.
+    rules: SavedRules,
 }
 
 impl PointArgs {
-    /// Selects a point in each part. No `keyspaces` means all.
-    pub async fn open(
-        &self,
-        url: &str,
-        keyspaces: &[KeyspaceName],
-        needs_access: bool,
-    ) -> Result<Vec<OpenedPoint>, Failure> {
+    /// Selects the points in each part, without verifying them.
+    pub async fn select(&self, url: &str, request: PointRequest<'_>) -> Result<PointSelection, Failure> {
         // Not a refusal, since the writer's clock may have been ahead.
         if self.before.is_some_and(|before_ms| before_ms > now_ms()) {
             let now = output::utc_ms(now_ms());
@@ -81,25 +114,29 @@ impl PointArgs {
             ));
         }
         let identities = AgeIdentity::read_all(&self.identity)?;
-        let choice = PointChoice {
-            before_ms: self.before.unwrap_or(u64::MAX),
-            per_key: self.per_key,
-            keyspaces,
-            identities: &identities,
-            needs_access,
-        };
-        let mut points = Vec::new();
-        for repository in self.parts(url).await? {
-            for plan in RestorePlan::select(&repository, &choice).await? {
-                let scratch = self.scratch.clone().unwrap_or_else(std::env::temp_dir);
-                points.push(OpenedPoint { plan: Arc::new(plan), scratch, first_pass: None });
-            }
+        let parts = self.parts(Repository::open(url)?.retrying_for(request.retry_for)).await?;
+        if self.generation.is_some() && parts.len() > 1 {
+            return Err(Failure::usage("each part has its own generations; select one part with --part"));
         }
-        Ok(points)
+        let options = selection::SelectionOptions {
+            query: PointQuery { before_ms: self.before, generation: self.generation },
+            per_key: self.per_key,
+            keyspaces: request.keyspaces.to_vec(),
+            identities,
+            needs_access: request.needs_access,
+            overwrites: request.overwrites,
+            scratch: self.scratch(),
+        };
+        Box::pin(PointSelection::open(parts, options)).await
     }
 
-    async fn parts(&self, url: &str) -> Result<Vec<Repository>, Failure> {
-        let mut parts = Repository::open(url)?.parts().await?;
+    /// The directory for temporary files.
+    pub fn scratch(&self) -> PathBuf {
+        self.scratch.clone().unwrap_or_else(std::env::temp_dir)
+    }
+
+    async fn parts(&self, repository: Repository) -> Result<Vec<Repository>, Failure> {
+        let mut parts = repository.parts().await?;
         let names = parts.iter().map(|found| found.part.to_string()).collect::<Vec<_>>().join(",");
         if let Some(missing) = self.part.iter().find(|part| parts.iter().all(|found| found.part != **part)) {
             return Err(Failure::usage(format!("the repository has no part {missing}; it has {names}")));
@@ -116,6 +153,17 @@ impl PointArgs {
 }
 
 impl OpenedPoint {
+    /// Runs the first pass.
+    async fn verify(plan: Arc<RestorePlan>, scratch: PathBuf) -> Result<OpenedPoint, Failure> {
+        let bar = progress::bar("verifying", None, true);
+        let segments = SegmentQueue::verifying(Arc::clone(&plan), bar.clone());
+        let events = EventReader::new(Arc::clone(&plan), segments);
+        let sorter = EventSorter::new(scratch, sorter::BUFFER_BYTES_MAX);
+        let first_pass = tokio::task::spawn_blocking(move || FirstPass::run(events, sorter)).await;
+        bar.finish_and_clear();
+        Ok(OpenedPoint { plan, first_pass: first_pass.map_err(Failure::bug)??, rules: SavedRules::default() })
+    }
+
     pub fn header(&self) -> &BackupHeader {
         &self.plan.header
     }
@@ -139,23 +187,35 @@ impl OpenedPoint {
         self.plan.keyspaces.values().map(dated).collect()
     }
 
-    /// Runs the first pass.
-    pub async fn verify(&mut self) -> Result<(), Failure> {
-        let bar = progress::bar("verifying", None, true);
-        let segments = SegmentQueue::verifying(Arc::clone(&self.plan), bar.clone());
-        let events = EventReader::new(Arc::clone(&self.plan), segments);
-        let sorter = EventSorter::new(self.scratch.clone(), sorter::BUFFER_BYTES_MAX);
-        let first_pass = tokio::task::spawn_blocking(move || FirstPass::run(events, sorter)).await;
-        bar.finish_and_clear();
-        self.first_pass = Some(first_pass.map_err(Failure::bug)??);
-        Ok(())
+    pub fn rules(&self) -> SavedRules {
+        self.rules.clone()
     }
 
-    /// Starts the second pass, which shows its completed share on `bar`.
-    pub fn read(self, bar: &ProgressBar) -> Result<BackupBatches, Failure> {
-        let first_pass = self.first_pass.ok_or_else(|| Failure::bug("the point was not verified"))?;
+    /// Upper bounds for each keyspace in the header. They count every saved state of a key.
+    pub fn key_bounds(&self) -> Vec<KeyCounts> {
+        self.first_pass.findings.key_bounds.clone()
+    }
+
+    /// Starts the second pass, which shows its completed share on `bar`. It can be repeated once it has ended.
+    pub fn read(&self, bar: &ProgressBar) -> Result<BackupBatches, Failure> {
+        let first_pass = self.first_pass.rewound()?;
         let segments = SegmentQueue::repeating(Arc::clone(&self.plan), first_pass.findings.hashes.clone());
-        let events = EventReader::new(self.plan, segments);
+        let events = EventReader::new(Arc::clone(&self.plan), segments);
         Ok(BackupBatches::start(MergedKeys::new(first_pass, events, bar.clone())))
     }
+}
+
+/// Parses a time in RFC 3339 or in Unix milliseconds, or a duration before now.
+fn parse_time(text: &str) -> Result<u64, String> {
+    if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
+        return Ok(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0));
+    }
+    if text.len() == UNIX_MS_DIGITS
+        && let Ok(time_ms) = text.parse::<u64>()
+    {
+        return Ok(time_ms);
+    }
+    let expected = "expected a time with its zone, such as 2026-05-01T12:30:00Z, or a duration, such as 15m";
+    let ago = anser_node::duration::parse(text).map_err(|_| expected.to_owned())?;
+    Ok(now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)))
 }

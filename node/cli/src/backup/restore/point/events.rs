@@ -4,6 +4,7 @@
 
 use super::plan::RestorePlan;
 use super::segments::{PlainSegment, SegmentHash, SegmentQueue};
+use crate::backup::contents::KeyCounts;
 use crate::backup::format::{BackupSummary, SegmentItem, SegmentReader};
 use crate::backup::repository::{Preamble, SegmentKind};
 use crate::bulk::saved::SavedSnapshot;
@@ -63,9 +64,11 @@ pub(super) struct EventContent {
 }
 
 /// What is known only at the end of a pass.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct PassFindings {
     pub events: u64,
+    /// The saved states of each keyspace in the plan's header.
+    pub key_bounds: Vec<KeyCounts>,
     /// The batches that their writer did not finish.
     pub void_batches: BTreeSet<u64>,
     /// The hashes of the segments of the first round.
@@ -129,6 +132,7 @@ impl EventContent {
 
 impl EventReader {
     pub fn new(plan: Arc<RestorePlan>, segments: SegmentQueue) -> EventReader {
+        let key_bounds = vec![KeyCounts::default(); plan.header.keyspaces.len()];
         EventReader {
             plan,
             segments,
@@ -137,7 +141,7 @@ impl EventReader {
             is_batch_open: false,
             next_piece: None,
             highest: None,
-            findings: PassFindings::default(),
+            findings: PassFindings { key_bounds, ..PassFindings::default() },
         }
     }
 
@@ -260,6 +264,9 @@ impl EventReader {
         let mut elements = 0;
         let (position, key, effect) = match item {
             SegmentItem::Key { position, saved } => {
+                if let Some(counts) = self.findings.key_bounds.get_mut(keyspace) {
+                    counts.add(&saved);
+                }
                 piece = saved.piece;
                 elements = saved.collections.first().map_or(0, StoredCollection::len);
                 (position, Some(saved.key.clone()), EventEffect::Store(EventContent::new(saved)))

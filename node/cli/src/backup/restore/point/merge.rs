@@ -44,6 +44,14 @@ impl FirstPass {
         }
         Ok(FirstPass { findings: events.finish(), sorted: sorter.finish().map_err(scratch_failure)? })
     }
+
+    /// The input of a second pass. Only one such pass may run at a time.
+    pub fn rewound(&self) -> Result<FirstPass, Failure> {
+        Ok(FirstPass {
+            findings: self.findings.clone(),
+            sorted: self.sorted.restart().map_err(scratch_failure)?,
+        })
+    }
 }
 
 impl MergedKeys {

@@ -5,8 +5,10 @@
 
 use super::meter::ShareMeter;
 use super::plan::RestorePlan;
+use crate::backup::repository::search::Damage;
 use crate::backup::repository::{Defect, Preamble, SEGMENT_BYTES, SegmentError};
 use crate::failure::Failure;
+use crate::output;
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use std::collections::VecDeque;
@@ -28,8 +30,9 @@ pub(super) struct PlainSegment {
 }
 
 struct SegmentFetch {
+    number: u64,
     bytes: u64,
-    result: oneshot::Receiver<Result<PlainSegment, Failure>>,
+    result: oneshot::Receiver<Result<PlainSegment, SegmentError>>,
 }
 
 /// The segments of one pass. It must be created on the runtime, and read on another thread.
@@ -69,13 +72,15 @@ impl SegmentQueue {
     /// Blocks until the next segment has arrived.
     pub fn next(&mut self) -> Result<Option<PlainSegment>, Failure> {
         self.fetch_ahead();
-        let Some(SegmentFetch { bytes, result }) = self.fetches.pop_front() else { return Ok(None) };
-        let segment =
-            result.blocking_recv().map_err(|_| Failure::bug("the fetch of a segment stopped"))??;
+        let Some(SegmentFetch { number, bytes, result }) = self.fetches.pop_front() else { return Ok(None) };
+        let fetched = result.blocking_recv().map_err(|_| Failure::bug("the fetch of a segment stopped"))?;
+        let segment = fetched.map_err(|error| self.failure(number, error))?;
         let Preamble { previous, hash, .. } = segment.preamble;
         let is_replaced = self.expected.pop_front().is_some_and(|expected| expected != hash);
         if previous != self.previous || is_replaced {
-            return Err(SegmentError::Damaged { name: segment.name, defect: Defect::Unlinked }.into());
+            return Err(
+                self.failure(number, SegmentError::Damaged { name: segment.name, defect: Defect::Unlinked })
+            );
         }
         self.previous = hash;
         if let Some(meter) = &mut self.meter {
@@ -84,6 +89,14 @@ impl SegmentQueue {
         }
         self.fetch_ahead();
         Ok(Some(segment))
+    }
+
+    /// Leaves any damage in the plan, so that other points can be chosen.
+    fn failure(&self, number: u64, error: SegmentError) -> Failure {
+        match Damage::of(self.plan.generation.number, number, error) {
+            Ok(damage) => Failure::usage(&self.plan.damage.get_or_init(|| damage).description),
+            Err(failure) => failure,
+        }
     }
 
     fn fetch_ahead(&mut self) {
@@ -97,7 +110,7 @@ impl SegmentQueue {
             let plan = Arc::clone(&self.plan);
             let (sender, result) = oneshot::channel();
             self.runtime.spawn(async move { _ = sender.send(fetch(&plan, number).await) });
-            self.fetches.push_back(SegmentFetch { bytes, result });
+            self.fetches.push_back(SegmentFetch { number, bytes, result });
         }
     }
 }
@@ -107,10 +120,23 @@ fn has_room(queued_bytes: u64, segment_bytes: u64) -> bool {
     queued_bytes == 0 || queued_bytes.saturating_add(segment_bytes) <= SEGMENT_BYTES as u64
 }
 
-async fn fetch(plan: &RestorePlan, number: u64) -> Result<PlainSegment, Failure> {
-    let segment = plan.repository.fetch(&plan.generation, number, None).await?;
-    let is_needed = plan.keyspaces.values().any(|keyspace| keyspace.includes(&segment.preamble));
-    let body = if is_needed { Some(segment.decrypt(&plan.identities).await?) } else { None };
+async fn fetch(plan: &RestorePlan, number: u64) -> Result<PlainSegment, SegmentError> {
+    let is_needed = |preamble: &Preamble| plan.keyspaces.values().any(|keyspace| keyspace.includes(preamble));
+    let segment = match plan.repository.fetch(&plan.generation, number, None).await {
+        Ok(segment) => segment,
+        // An intact preamble suffices to link the neighbours of a segment whose items are not needed.
+        Err(SegmentError::Damaged { name, defect }) => {
+            let preamble = plan.repository.preamble(&plan.generation, number).await?;
+            if is_needed(&preamble) {
+                return Err(SegmentError::Damaged { name, defect });
+            }
+            output::note(&format!("warning: segment {name} {defect}, but this restore does not need it"));
+            return Ok(PlainSegment { preamble, name, body: None });
+        }
+        Err(error) => return Err(error),
+    };
+    let body =
+        if is_needed(&segment.preamble) { Some(segment.decrypt(&plan.identities).await?) } else { None };
     Ok(PlainSegment { preamble: segment.preamble, name: segment.name, body })
 }
 

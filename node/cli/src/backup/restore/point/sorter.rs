@@ -93,6 +93,13 @@ impl SortedEvents {
         Ok(SortedEvents(BufReader::new(file)))
     }
 
+    /// Another reader, from the first event on. It shares the file's position with this one.
+    pub fn restart(&self) -> io::Result<SortedEvents> {
+        let mut file = self.0.get_ref().try_clone()?;
+        file.rewind()?;
+        Ok(SortedEvents(BufReader::new(file)))
+    }
+
     pub fn next(&mut self) -> io::Result<Option<PointEvent>> {
         if self.0.fill_buf()?.is_empty() {
             return Ok(None);

@@ -1,5 +1,7 @@
 //! Restores points from repositories in a directory, without a cluster.
 
+mod shortfalls;
+
 use super::events::{EventEffect, EventOrder, EventPlace, PointEvent};
 use super::*;
 use crate::backup::format::SegmentItem::{self, BatchEnd};
@@ -19,12 +21,13 @@ use anser_proto::feed::read::FeedPosition;
 use bytes::Bytes;
 use std::cmp::Reverse;
 
-/// A repository with one linearizable keyspace. The time of each segment is its number.
+/// A repository whose first keyspace, a linearizable one, gets the items. The time of each segment is its number.
 struct History {
     directory: tempfile::TempDir,
     last: Preamble,
     /// That of the following segments.
     summary: BackupSummary,
+    access: AccessList,
 }
 
 fn key(name: &'static str) -> Key {
@@ -64,14 +67,18 @@ fn resync(from: &'static str, to: &'static str) -> SegmentItem {
     SegmentItem::Resync { from: position(from), to: position(to) }
 }
 
-fn encode(items: Vec<SegmentItem>, summary: &BackupSummary) -> Vec<u8> {
+fn encode(items: Vec<SegmentItem>, history: &History) -> Vec<u8> {
+    let definition = |known: &KeyspaceProgress| {
+        let name = KeyspaceName::new(format!("db{}", known.id.0)).unwrap();
+        SavedKeyspace::new(&Keyspace { name, ..Keyspace::first() }, Mode::Linearizable)
+    };
     let (mut encoder, mut body) = BackupEncoder::start(BackupHeader {
         started_at_ms: 0,
         cluster_name: "test".to_owned(),
         cluster_id: "01".to_owned(),
         part: BackupPart::ALL,
-        keyspaces: vec![SavedKeyspace::new(&Keyspace::first(), Mode::Linearizable)],
-        access: AccessList::default(),
+        keyspaces: history.last.progress.keyspaces.iter().map(definition).collect(),
+        access: history.access.clone(),
         base: None,
     });
     encoder.keyspace(0);
@@ -79,7 +86,7 @@ fn encode(items: Vec<SegmentItem>, summary: &BackupSummary) -> Vec<u8> {
         body.extend(encoder.item(item));
     }
     let keys = encoder.keys();
-    body.extend(encoder.finish(BackupSummary { keys, ..summary.clone() }));
+    body.extend(encoder.finish(BackupSummary { keys, ..history.summary.clone() }));
     body
 }
 
@@ -87,7 +94,12 @@ impl History {
     fn new() -> History {
         let mut last = Preamble::origin("01".to_owned(), BackupPart::ALL, 1);
         last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
-        History { directory: tempfile::tempdir().unwrap(), last, summary: BackupSummary::default() }
+        History {
+            directory: tempfile::tempdir().unwrap(),
+            last,
+            summary: BackupSummary::default(),
+            access: AccessList::default(),
+        }
     }
 
     fn url(&self) -> &str {
@@ -118,28 +130,41 @@ impl History {
         }
         next.progress.access = Some(SavedAccess { segment: number, time_ms: number });
         std::fs::create_dir_all(self.path(number).parent().unwrap()).unwrap();
-        std::fs::write(self.path(number), next.seal(&encode(items, &self.summary))).unwrap();
+        std::fs::write(self.path(number), next.seal(&encode(items, self))).unwrap();
         self.last = Preamble { continues_batch: false, ..next };
     }
 
-    async fn verified(&self, kind: SegmentKind, before_ms: u64) -> Result<OpenedPoint, Failure> {
+    async fn select(
+        &self,
+        kind: SegmentKind,
+        before_ms: u64,
+        overwrites: bool,
+    ) -> Result<VerifiedPoints, Failure> {
         let args = PointArgs {
             repository: None,
             before: Some(before_ms),
+            generation: None,
             per_key: kind == Round,
             identity: Vec::new(),
             part: Vec::new(),
             scratch: None,
         };
-        let mut points = args.open(self.url(), &[], true).await?;
-        let mut point = points.pop().unwrap();
-        for mut newer in points {
-            assert!(newer.header().keyspaces.is_empty());
-            newer.verify().await?;
-            assert!(newer.read(&ProgressBar::hidden())?.next().await.unwrap().is_none());
-        }
-        point.verify().await?;
-        Ok(point)
+        let request =
+            PointRequest { keyspaces: &[], needs_access: true, overwrites, retry_for: Duration::ZERO };
+        args.select(self.url(), request).await?.verify().await
+    }
+
+    /// The point that lacks nothing.
+    async fn verified(&self, kind: SegmentKind, before_ms: u64) -> Result<OpenedPoint, Failure> {
+        let VerifiedPoints { mut points, shortfall } = self.select(kind, before_ms, false).await?;
+        assert_eq!(points.len(), 1);
+        shortfall.map_or(Ok(points.remove(0)), Err)
+    }
+
+    fn corrupt_body(&self, number: u64) {
+        let mut bytes = std::fs::read(self.path(number)).unwrap();
+        *bytes.last_mut().unwrap() ^= 1;
+        std::fs::write(self.path(number), bytes).unwrap();
     }
 
     /// The keys and pieces of a point, as `key=value`.
@@ -249,19 +274,16 @@ async fn a_stalled_keyspace_returns_to_its_point_in_an_earlier_generation() {
 
 #[tokio::test]
 async fn a_full_copy_gives_way_to_a_round_that_was_stored_meanwhile() {
-    // In the second case, the old generation's clock was ahead.
-    for (complete_ms, expected) in [(2, "a=old"), (1, "a=copy")] {
-        let mut history = History::new();
-        history.append(Round, vec![BatchEnd]);
-        history.append(Round, vec![put("a", "old"), BatchEnd]);
-        history.last = history.last.next_origin();
-        history.last.progress.complete_ms = Some(complete_ms);
-        history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
-        history.append(Round, vec![put("a", "copy"), BatchEnd]);
-        assert_eq!(history.restore(Round, 9).await, expected);
-        history.append(Round, vec![put("a", "new"), BatchEnd]);
-        assert_eq!(history.restore(Round, 9).await, "a=new");
-    }
+    let mut history = History::new();
+    history.append(Round, vec![BatchEnd]);
+    history.append(Round, vec![put("a", "old"), BatchEnd]);
+    history.last = history.last.next_origin();
+    history.last.progress.complete_ms = Some(2);
+    history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
+    history.append(Round, vec![put("a", "copy"), BatchEnd]);
+    assert_eq!(history.restore(Round, 9).await, "a=old");
+    history.append(Round, vec![put("a", "new"), BatchEnd]);
+    assert_eq!(history.restore(Round, 9).await, "a=new");
 }
 
 #[tokio::test]
@@ -286,19 +308,24 @@ async fn incomplete_collections_are_counted_even_without_their_names() {
     history.summary = BackupSummary::default();
     history.append(Exact, vec![BatchEnd]);
     for (kind, torn) in [(Round, 2), (Exact, 0)] {
-        let summary = history.verified(kind, 2).await.unwrap().first_pass.unwrap().findings.summary;
+        let summary = history.verified(kind, 2).await.unwrap().first_pass.findings.summary;
         assert_eq!((summary.torn.count, summary.lost.count), (torn, 3));
     }
 }
 
 #[tokio::test]
-async fn the_time_for_a_repetition_covers_both_kinds_of_point() {
+async fn a_point_can_be_read_again() {
     let mut history = History::new();
-    for kind in [Round, Exact, Round] {
-        history.append(kind, vec![BatchEnd]);
+    history.append(Round, vec![put("a", "1"), BatchEnd]);
+    history.append(Round, vec![put("a", "2"), put("b", "2"), BatchEnd]);
+    let point = history.verified(Round, 2).await.unwrap();
+    assert_eq!(point.key_bounds()[0].all, 3);
+    for _ in 0..2 {
+        let mut batches = point.read(&ProgressBar::hidden()).unwrap();
+        for name in [Some("a"), Some("b"), None] {
+            assert_eq!(batches.next().await.unwrap().map(|entry| entry.saved.key), name.map(key));
+        }
     }
-    assert_eq!(history.verified(Round, 2).await.unwrap().keyspaces()[0].repeat_ms, 2);
-    assert_eq!(history.verified(Exact, 9).await.unwrap().keyspaces()[0].repeat_ms, 3);
 }
 
 #[tokio::test]
@@ -309,7 +336,7 @@ async fn access_rules_are_sought_before_a_damaged_generation() {
     std::fs::create_dir(&damaged).unwrap();
     std::fs::write(damaged.join("0000000001"), "damaged").unwrap();
     let repository = Repository::open(history.url()).unwrap();
-    assert!(plan::newest_access(&repository, &[]).await.unwrap().is_some());
+    assert!(rules::SegmentRules::newest(&repository, &[]).await.unwrap().is_some());
 }
 
 #[test]
@@ -328,6 +355,7 @@ fn events_are_sorted_through_several_levels_of_files() {
 fn a_time_has_a_zone_or_is_a_duration() {
     assert_eq!(parse_time("1970-01-01T02:00:01.5+02:00"), Ok(1500));
     assert_eq!(parse_time(&crate::output::utc_ms(86_400_007)), Ok(86_400_007));
+    assert_eq!(parse_time("1800000000040"), Ok(1_800_000_000_040));
     let earliest_ms = now_ms() - 60_000;
     let parsed_ms = parse_time("1m").unwrap();
     assert!((earliest_ms..=now_ms() - 60_000).contains(&parsed_ms));

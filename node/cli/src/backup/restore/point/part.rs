@@ -1,0 +1,256 @@
+//! Applies the choice of points to one part: names its keyspaces, and plans the reading of the selected ones.
+//!
+//! Invariant: a linearizable keyspace is restored to a round only if the user has asked for that.
+
+use super::plan::{KeyspacePoint, RestorePlan};
+use super::rules::SegmentRules;
+use super::selection::SelectionOptions;
+use crate::backup::format::{BackupHeader, BadBackup, SegmentReader};
+use crate::backup::repository::search::{
+    Choice, Damage, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint, Survey, choose,
+};
+use crate::backup::repository::{AgeIdentity, KeyspaceProgress, Progress, Repository, Segment, SegmentKind};
+use crate::backup::restore::access::SavedRules;
+use crate::bulk::saved::{BackupPart, SavedKeyspace};
+use crate::clock::now_ms;
+use crate::failure::Failure;
+use anser_client::access::AccessList;
+use anser_model::KeyspaceId;
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+
+/// The choice of points in one part.
+pub(super) struct PartSelection {
+    pub survey: Survey,
+    pub views: Vec<GenerationView>,
+    pub choice: Result<Choice, NoChoice>,
+    /// The newest intact header of the requested time.
+    header: Option<BackupHeader>,
+    definitions: BTreeMap<KeyspaceId, SavedKeyspace>,
+}
+
+/// A selected keyspace in one part.
+#[derive(Clone, Debug)]
+pub(super) struct SelectedKeyspace {
+    pub id: KeyspaceId,
+    pub definition: SavedKeyspace,
+    pub kind: SegmentKind,
+    pub choice: PointChoice,
+    pub has_round: bool,
+    /// The point to which it is restored; `None` if it is left out.
+    pub restored: Option<StoredPoint>,
+}
+
+impl PartSelection {
+    pub async fn open(repository: Repository, options: &SelectionOptions) -> Result<PartSelection, Failure> {
+        let mut part = PartSelection {
+            survey: Survey::open(repository).await?,
+            views: Vec::new(),
+            choice: Err(NoChoice::NoPoint),
+            header: None,
+            definitions: BTreeMap::new(),
+        };
+        part.choose(options).await?;
+        Ok(part)
+    }
+
+    pub fn part(&self) -> BackupPart {
+        self.survey.repository.part
+    }
+
+    /// Chooses the points around the known damage, and reads the definitions of their keyspaces.
+    pub async fn choose(&mut self, options: &SelectionOptions) -> Result<(), Failure> {
+        // Each further pass follows the discovery of a damaged segment, so the loop ends.
+        loop {
+            self.views = self.survey.views(options.query).await?;
+            self.choice = choose(&self.views, options.query);
+            if !self.read_definitions(&options.identities).await? {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Reads headers until each keyspace has a definition. Returns whether it has found new damage instead.
+    async fn read_definitions(&mut self, identities: &[AgeIdentity]) -> Result<bool, Failure> {
+        let Ok(choice) = &self.choice else { return Ok(false) };
+        let leading = self.views.iter().filter(|view| view.number == choice.leading);
+        let saved = leading.filter_map(|view| Some((view.number, view.saved.as_ref()?)));
+        let intact = self.views.iter().rev().flat_map(|view| {
+            [&view.intact_rounds, &view.intact_exacts].into_iter().flatten().map(|state| (view.number, state))
+        });
+        for (generation, state) in saved.chain(intact) {
+            let is_undefined = |known: &KeyspaceProgress| {
+                !self.definitions.contains_key(&known.id)
+                    && choice.keyspaces.iter().any(|it| it.id == known.id)
+            };
+            let Some(round) = state.newest_round.filter(|_| state.keyspaces.iter().any(is_undefined)) else {
+                continue;
+            };
+            let listing = self.survey.listing(generation).await?.clone();
+            match self.survey.repository.fetch(&listing, round.last_segment, None).await {
+                Ok(segment) => {
+                    // The header has the definitions, and the preamble the IDs, in the same order.
+                    let header = header_of(&segment, identities).await?;
+                    for (saved, known) in header.keyspaces.iter().zip(&segment.preamble.progress.keyspaces) {
+                        self.definitions.entry(known.id).or_insert_with(|| saved.clone());
+                    }
+                    self.header.get_or_insert(header);
+                }
+                Err(error) => {
+                    if self.survey.add_damage(Damage::of(generation, round.last_segment, error)?).await? {
+                        return Ok(true);
+                    }
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// The definitions of the keyspaces of the requested time. `None` if only damaged segments have one.
+    pub fn definitions(&self) -> impl Iterator<Item = Option<&SavedKeyspace>> {
+        let keyspaces = self.choice.iter().flat_map(|choice| &choice.keyspaces);
+        keyspaces.map(|keyspace| self.definitions.get(&keyspace.id))
+    }
+
+    /// The selected keyspaces, with the points that they are restored to.
+    pub fn keyspaces(&self, options: &SelectionOptions) -> Vec<SelectedKeyspace> {
+        self.choice.as_ref().map(|choice| self.select(choice, options)).unwrap_or_default()
+    }
+
+    /// What another query would restore of the selected keyspaces.
+    pub async fn try_query(
+        &mut self,
+        query: PointQuery,
+        options: &SelectionOptions,
+    ) -> Result<Result<Vec<SelectedKeyspace>, NoChoice>, Failure> {
+        let views = self.survey.views(query).await?;
+        Ok(choose(&views, query).map(|choice| self.select(&choice, options)))
+    }
+
+    fn select(&self, choice: &Choice, options: &SelectionOptions) -> Vec<SelectedKeyspace> {
+        let mut selected = Vec::new();
+        for keyspace in &choice.keyspaces {
+            let definition = self.definitions.get(&keyspace.id);
+            let Some(definition) = definition.filter(|saved| options.selects(&saved.name)) else { continue };
+            let is_exact = definition.is_linearizable && !options.per_key;
+            let kind = if is_exact { SegmentKind::Exact } else { SegmentKind::Round };
+            let choice = keyspace.of_kind(kind);
+            // An older state than the requested one must not replace live keys.
+            let is_withheld = options.overwrites && matches!(choice.loss, Loss::LastPoint(_));
+            selected.push(SelectedKeyspace {
+                id: keyspace.id,
+                definition: definition.clone(),
+                kind,
+                choice,
+                has_round: keyspace.round.intact.is_some(),
+                restored: choice.intact.filter(|_| !is_withheld),
+            });
+        }
+        selected
+    }
+
+    /// The state of the generation that lists the keyspaces of the requested time.
+    pub fn leading(&self) -> Option<(u64, &Progress)> {
+        let number = self.choice.as_ref().ok()?.leading;
+        Some((number, self.view(number)?.saved.as_ref()?))
+    }
+
+    pub fn view(&self, generation: u64) -> Option<&GenerationView> {
+        self.views.iter().find(|view| view.number == generation)
+    }
+
+    /// A keyspace's state in the generation from which it is restored.
+    pub fn progress(&self, keyspace: &SelectedKeyspace) -> Option<&KeyspaceProgress> {
+        let state = self.view(keyspace.restored?.generation)?.intact(keyspace.kind)?;
+        state.keyspaces.iter().find(|known| known.id == keyspace.id)
+    }
+
+    /// A plan for each generation that is read, from the newest on.
+    pub async fn plans(
+        &mut self,
+        options: &SelectionOptions,
+        is_complete: impl Fn(KeyspaceId) -> bool,
+    ) -> Result<Vec<RestorePlan>, Failure> {
+        let mut plans: BTreeMap<u64, RestorePlan> = BTreeMap::new();
+        for keyspace in self.keyspaces(options) {
+            let Some(StoredPoint { generation, point }) = keyspace.restored else { continue };
+            let mut plan = match plans.remove(&generation) {
+                Some(plan) => plan,
+                None => self.empty_plan(generation, &options.identities).await?,
+            };
+            let planned = KeyspacePoint {
+                name: keyspace.definition.name.clone(),
+                index: plan.header.keyspaces.len(),
+                kind: keyspace.kind,
+                point,
+                is_complete: is_complete(keyspace.id),
+                cluster_id: plan.header.cluster_id.clone(),
+                id: keyspace.id,
+                part: self.part(),
+                generation,
+                is_copied: self.progress(&keyspace).is_some_and(|known| known.is_copied),
+                age_ms: now_ms().saturating_sub(point.started_ms),
+            };
+            plan.keyspaces.insert(keyspace.id, planned);
+            plan.header.keyspaces.push(keyspace.definition);
+            plan.header.started_at_ms = plan.header.started_at_ms.max(point.started_ms);
+            plans.insert(generation, plan);
+        }
+        Ok(plans.into_values().rev().collect())
+    }
+
+    async fn empty_plan(
+        &mut self,
+        generation: u64,
+        identities: &[AgeIdentity],
+    ) -> Result<RestorePlan, Failure> {
+        let header = self.header.clone().ok_or_else(|| Failure::bug("a point has no header"))?;
+        let first_round = self.view(generation).and_then(|view| view.intact_rounds.as_ref()?.first_round);
+        Ok(RestorePlan {
+            repository: self.survey.repository.clone(),
+            generation: self.survey.listing(generation).await?.clone(),
+            identities: identities.to_vec(),
+            header: BackupHeader {
+                started_at_ms: 0,
+                keyspaces: Vec::new(),
+                access: AccessList::default(),
+                ..header
+            },
+            keyspaces: BTreeMap::new(),
+            first_round_end: first_round.map_or(0, |point| point.last_segment),
+            damage: OnceLock::new(),
+        })
+    }
+
+    /// The access rules to restore. If none are wanted, the point's rules serve for the report.
+    pub async fn rules(&mut self, options: &SelectionOptions) -> Result<SavedRules, Failure> {
+        let of_point = self.header.as_ref().map(SavedRules::of_segment).unwrap_or_default();
+        if !options.needs_access {
+            return Ok(of_point);
+        }
+        let repository = self.survey.repository.clone();
+        let Some(newest) = SegmentRules::newest(&repository, &options.identities).await? else {
+            return Ok(of_point);
+        };
+        let mut dropped = self.keyspaces(options);
+        dropped.retain(|keyspace| newest.lacks(keyspace.id, &keyspace.definition.name));
+        let mut rules = newest.rules;
+        let access = self.leading().and_then(|(generation, state)| Some((generation, state.access?.segment)));
+        if let Some((generation, segment)) = access.filter(|_| !dropped.is_empty()) {
+            let listing = self.survey.listing(generation).await?;
+            let earlier = SegmentRules::at(&repository, listing, segment, &options.identities).await?;
+            let earlier = earlier.map_or(of_point, |earlier| earlier.rules);
+            dropped.iter().for_each(|keyspace| rules.revive(&keyspace.definition.name, &earlier));
+        }
+        Ok(rules)
+    }
+}
+
+pub(super) async fn header_of(
+    segment: &Segment,
+    identities: &[AgeIdentity],
+) -> Result<BackupHeader, Failure> {
+    let body = segment.decrypt(identities).await?;
+    let at = |error: BadBackup| Failure::from(error).at(format_args!("segment {}", segment.name));
+    Ok(SegmentReader::open(std::io::Cursor::new(body)).map_err(at)?.header().clone())
+}

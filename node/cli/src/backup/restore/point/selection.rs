@@ -1,0 +1,291 @@
+//! Selects the points of all parts, verifies them, and chooses again around the damage that it finds.
+//!
+//! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, the restore
+//! ends with a failure. A time is advised only after the choice has been tried with it.
+
+use super::part::{PartSelection, SelectedKeyspace};
+use super::{OpenedPoint, VerifiedPoints, warnings};
+use crate::backup::repository::search::{Loss, NoChoice, PointQuery};
+use crate::backup::repository::{AgeIdentity, Repository};
+use crate::backup::restore::access::SavedRules;
+use crate::bulk::saved::BackupPart;
+use crate::failure::Failure;
+use crate::output;
+use anser_client::KeyspaceName;
+use anser_model::KeyspaceId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// What the user wants to restore.
+pub(super) struct SelectionOptions {
+    pub query: PointQuery,
+    pub per_key: bool,
+    /// Empty for all.
+    pub keyspaces: Vec<KeyspaceName>,
+    pub identities: Vec<AgeIdentity>,
+    pub needs_access: bool,
+    pub overwrites: bool,
+    pub scratch: PathBuf,
+}
+
+/// The points of a restore, before they are verified.
+pub struct PointSelection {
+    options: SelectionOptions,
+    parts: Vec<PartSelection>,
+    /// The access rules of each part.
+    rules: Vec<SavedRules>,
+}
+
+impl SelectionOptions {
+    pub fn selects(&self, name: &KeyspaceName) -> bool {
+        self.keyspaces.is_empty() || self.keyspaces.contains(name)
+    }
+}
+
+impl PointSelection {
+    /// Fails if nothing can be restored, or if the request is unclear.
+    pub(super) async fn open(
+        repositories: Vec<Repository>,
+        options: SelectionOptions,
+    ) -> Result<PointSelection, Failure> {
+        let mut selection = PointSelection { options, parts: Vec::new(), rules: Vec::new() };
+        for repository in repositories {
+            let mut part = PartSelection::open(repository, &selection.options).await?;
+            if let Err(reason @ NoChoice::Ambiguous { .. }) = part.choice {
+                return Err(in_part(&part, Failure::usage(refusal(&part, reason, &selection.options)?)));
+            }
+            warnings::of_omitted(&mut part, &selection.options).await;
+            selection.parts.push(part);
+        }
+        selection.require_keyspaces()?;
+        selection.require_point().await?;
+        for part in &mut selection.parts {
+            let rules = part.rules(&selection.options).await;
+            selection.rules.push(rules.map_err(|failure| failure.at("the newest grants and revocations"))?);
+        }
+        Ok(selection)
+    }
+
+    /// Reads every segment that the points need, and prints the warnings about them.
+    pub async fn verify(mut self) -> Result<VerifiedPoints, Failure> {
+        // Each further pass follows the discovery of a damaged segment, so the loop ends.
+        let points = loop {
+            if let Some(points) = self.verify_points().await? {
+                break points;
+            }
+            self.require_point().await?;
+        };
+        for part in &self.parts {
+            warnings::of_points(part, &self.options).iter().for_each(|line| output::note(line));
+        }
+        // A running writer adds points, and a repeated restore must not mix two of them.
+        if let Some(options) = self.repetition().await? {
+            output::note(&format!("to repeat this restore, pass {options}"));
+        }
+        Ok(VerifiedPoints { points, shortfall: self.shortfall().await? })
+    }
+
+    /// Returns `None` if it has found damage, and has chosen again.
+    async fn verify_points(&mut self) -> Result<Option<Vec<OpenedPoint>>, Failure> {
+        let complete = self.complete_keyspaces();
+        let mut points = Vec::new();
+        for (part, rules) in self.parts.iter_mut().zip(&self.rules) {
+            let mut rules = Some(rules.clone());
+            for plan in part.plans(&self.options, |id| complete.contains(&id)).await? {
+                let plan = Arc::new(plan);
+                match OpenedPoint::verify(Arc::clone(&plan), self.options.scratch.clone()).await {
+                    Ok(point) => {
+                        points.push(OpenedPoint { rules: rules.take().unwrap_or_default(), ..point })
+                    }
+                    Err(failure) => {
+                        let Some(damage) = plan.damage.get() else { return Err(in_part(part, failure)) };
+                        if !part.survey.add_damage(damage.clone()).await? {
+                            return Err(failure);
+                        }
+                        output::note(&format!("warning: {failure}; looking for intact points"));
+                        part.choose(&self.options).await?;
+                        return Ok(None);
+                    }
+                }
+            }
+        }
+        Ok(Some(points))
+    }
+
+    /// The keyspaces that get all that was saved for the requested time, in every part of the repository.
+    fn complete_keyspaces(&self) -> BTreeSet<KeyspaceId> {
+        let mut counts: BTreeMap<KeyspaceId, u16> = BTreeMap::new();
+        for keyspace in self.keyspaces() {
+            if keyspace.restored.is_some() && keyspace.choice.loss == Loss::Nothing {
+                *counts.entry(keyspace.id).or_default() += 1;
+            }
+        }
+        counts.retain(|_, count| self.parts.iter().all(|part| part.part().count == *count));
+        counts.into_keys().collect()
+    }
+
+    fn keyspaces(&self) -> Vec<SelectedKeyspace> {
+        self.parts.iter().flat_map(|part| part.keyspaces(&self.options)).collect()
+    }
+
+    /// Fails if a named keyspace did not exist at the requested time.
+    fn require_keyspaces(&self) -> Result<(), Failure> {
+        let definitions = self.parts.iter().flat_map(PartSelection::definitions);
+        let names: Option<BTreeSet<&str>> = definitions.map(|saved| Some(saved?.name.as_str())).collect();
+        // Without all definitions, the shortfall explains what is missing.
+        let Some(names) = names.filter(|names| !names.is_empty()) else { return Ok(()) };
+        let Some(name) = self.options.keyspaces.iter().find(|name| !names.contains(name.as_str())) else {
+            return Ok(());
+        };
+        Err(Failure::usage(format!(
+            "this point has no keyspace {name}; it has {}; if {name} was dropped, pass --before with a time at \
+             which it existed",
+            names.into_iter().collect::<Vec<_>>().join(", ")
+        )))
+    }
+
+    async fn require_point(&mut self) -> Result<(), Failure> {
+        let shortfall = self.shortfall().await?;
+        if self.keyspaces().iter().any(|keyspace| keyspace.restored.is_some()) {
+            return Ok(());
+        }
+        Err(shortfall.unwrap_or_else(|| Failure::usage("the point has no keyspace")))
+    }
+
+    /// What the restore cannot give. The outer error is the failure of a request, which may not recur.
+    async fn shortfall(&mut self) -> Result<Option<Failure>, Failure> {
+        let mut statements = Vec::new();
+        for part in &self.parts {
+            let of_part = shortfall_of(part, &self.options)?;
+            statements.extend(of_part.into_iter().map(|line| in_part(part, Failure::usage(line)).line));
+        }
+        if statements.is_empty() {
+            return Ok(None);
+        }
+        if let Some(options) = self.intact_time().await? {
+            statements.push(format!("the newest intact state is restored by {options}"));
+        }
+        Ok(Some(Failure::usage(statements.join("; "))))
+    }
+
+    /// The options for the latest time at which no selected keyspace is damaged, if one is now.
+    async fn intact_time(&mut self) -> Result<Option<String>, Failure> {
+        let is_damaged = |keyspace: &SelectedKeyspace| matches!(keyspace.choice.loss, Loss::LastPoint(_));
+        let fallbacks = self.keyspaces().into_iter().filter(is_damaged).filter_map(|it| it.choice.intact);
+        let times_ms: BTreeSet<u64> = fallbacks.map(|stored| stored.point.ended_ms).collect();
+        for time_ms in times_ms.into_iter().rev() {
+            if let Some((options, keyspaces)) = self.try_time(time_ms).await?
+                && !keyspaces.iter().any(is_damaged)
+            {
+                return Ok(Some(options));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The options that select the same points again.
+    async fn repetition(&mut self) -> Result<Option<String>, Failure> {
+        let points = |keyspaces: &[SelectedKeyspace]| {
+            keyspaces.iter().filter_map(|it| Some((it.id, it.restored?))).collect::<Vec<_>>()
+        };
+        let chosen = points(&self.keyspaces());
+        let last_ms = chosen.iter().map(|(_, stored)| stored.point.ended_ms).max().unwrap_or(0);
+        let tried = self.try_time(last_ms).await?;
+        Ok(tried.filter(|(_, keyspaces)| points(keyspaces) == chosen).map(|(options, _)| options))
+    }
+
+    /// The options for a time, and what they would restore. `None` if a part has no point then.
+    async fn try_time(&mut self, time_ms: u64) -> Result<Option<(String, Vec<SelectedKeyspace>)>, Failure> {
+        let mut query = PointQuery { before_ms: Some(time_ms), ..self.options.query };
+        let has_one_part = self.parts.len() == 1;
+        let mut keyspaces = Vec::new();
+        for part in &mut self.parts {
+            let mut tried = part.try_query(query, &self.options).await?;
+            if let Err(NoChoice::Ambiguous { newer, .. }) = tried
+                && has_one_part
+            {
+                query.generation = Some(newer);
+                tried = part.try_query(query, &self.options).await?;
+            }
+            let Ok(of_part) = tried else { return Ok(None) };
+            keyspaces.extend(of_part);
+        }
+        let generation = query.generation.map(|number| format!(" --generation {number}")).unwrap_or_default();
+        Ok(Some((format!("--before {}{generation}", output::utc_ms(time_ms)), keyspaces)))
+    }
+}
+
+/// A statement for each cause that keeps selected keyspaces of a part from their last points.
+fn shortfall_of(part: &PartSelection, options: &SelectionOptions) -> Result<Vec<String>, Failure> {
+    let choice = match &part.choice {
+        Ok(choice) => choice,
+        Err(reason) => return Ok(vec![refusal(part, *reason, options)?]),
+    };
+    let mut statements = Vec::new();
+    // The consequences of each generation's damage.
+    let mut damaged: BTreeMap<u64, Vec<String>> = BTreeMap::new();
+    let keyspaces = part.keyspaces(options);
+    for keyspace in &keyspaces {
+        let name = &keyspace.definition.name;
+        match (keyspace.choice.loss, keyspace.restored) {
+            (Loss::LastPoint(generation), Some(stored)) => {
+                let time = output::utc_ms(stored.point.ended_ms);
+                let consequence = format!("keyspace {name} has only its state of {time}");
+                damaged.entry(generation).or_default().push(consequence);
+            }
+            (Loss::LastPoint(generation), None) => {
+                damaged.entry(generation).or_default().push(format!("keyspace {name} is not restored"));
+            }
+            (_, Some(_)) => {}
+            (_, None) if keyspace.has_round => statements.push(format!(
+                "keyspace {name} is not restored, since it has no exact point by that time; pass --per-key, \
+                 which can restore part of a transaction"
+            )),
+            (_, None) => statements.push(format!(
+                "keyspace {name} is not restored, since its first copy was unfinished at that time"
+            )),
+        }
+    }
+    let unnamed = part.definitions().filter(Option::is_none).count();
+    if unnamed > 0 && (options.keyspaces.is_empty() || keyspaces.len() < options.keyspaces.len()) {
+        let consequence = format!("{unnamed} of the keyspaces can be neither named nor restored");
+        damaged.entry(choice.leading).or_default().push(consequence);
+    }
+    for (generation, consequences) in damaged {
+        statements.push(format!("{}, so {}", damage_in(part, generation)?, consequences.join(", and ")));
+    }
+    Ok(statements)
+}
+
+/// Explains why a part has no point.
+fn refusal(part: &PartSelection, reason: NoChoice, options: &SelectionOptions) -> Result<String, Failure> {
+    let listing = "`anser backup --repository URL --list` shows the times that each generation covers";
+    Ok(match (reason, options.query.generation) {
+        (NoChoice::NoPoint, None) => format!("the repository has no restore point by that time; {listing}"),
+        (NoChoice::NoPoint, Some(number)) => {
+            format!("generation {number} has no restore point by that time; {listing}")
+        }
+        (NoChoice::Damaged(generation), _) => {
+            format!(
+                "{}, and no intact point precedes it; put the original back",
+                damage_in(part, generation)?
+            )
+        }
+        (NoChoice::Ambiguous { older, newer }, _) => format!(
+            "generations {older} and {newer} both claim that time, since a writer's clock was wrong; pass \
+             --generation {older} if the clock was behind when generation {newer} began, or --generation \
+             {newer} if it had been ahead until then; {listing}"
+        ),
+    })
+}
+
+/// Describes a generation's first damage. Fails if the generation could not be read.
+fn damage_in(part: &PartSelection, generation: u64) -> Result<String, Failure> {
+    let damage = part.survey.first_damage(generation)?;
+    Ok(damage.map_or_else(|| format!("generation {generation} is damaged"), |it| it.description.clone()))
+}
+
+fn in_part(part: &PartSelection, failure: Failure) -> Failure {
+    if part.part() == BackupPart::ALL { failure } else { failure.at(format_args!("part {}", part.part())) }
+}

@@ -1,0 +1,133 @@
+//! Restores from repositories that cannot give all that was asked for, and their warnings.
+
+use super::super::part::PartSelection;
+use super::super::selection::SelectionOptions;
+use super::*;
+use crate::backup::repository::{GAP_MS_MIN, SiteChange};
+use anser_client::access::Permission;
+use serde_json::json;
+
+/// Three rounds, each with a new value.
+fn three_rounds() -> History {
+    let mut history = History::new();
+    for value in ["1", "2", "3"] {
+        history.append(Round, vec![put("a", value), BatchEnd]);
+    }
+    history
+}
+
+async fn warnings_at(history: &History, before_ms: u64) -> String {
+    let options = SelectionOptions {
+        query: PointQuery { before_ms: Some(before_ms), generation: None },
+        per_key: true,
+        keyspaces: Vec::new(),
+        identities: Vec::new(),
+        needs_access: false,
+        overwrites: false,
+        scratch: PathBuf::new(),
+    };
+    let part = PartSelection::open(Repository::open(history.url()).unwrap(), &options).await.unwrap();
+    warnings::of_points(&part, &options).join("\n")
+}
+
+#[tokio::test]
+async fn damage_leaves_the_newest_intact_point_and_names_its_time() {
+    type Harm = fn(&History);
+    let cases: [(Harm, u64); 5] = [
+        (|history| history.corrupt_body(3), 2),
+        (|history| history.corrupt_body(2), 1),
+        (|history| std::fs::write(history.path(3), "").unwrap(), 2),
+        (|history| std::fs::remove_file(history.path(2)).unwrap(), 1),
+        (|history| _ = std::fs::copy(history.path(1), history.path(3)).unwrap(), 2),
+    ];
+    for (harm, intact_ms) in cases {
+        let history = three_rounds();
+        harm(&history);
+        let advice = format!("--before {}", output::utc_ms(intact_ms));
+        let VerifiedPoints { points, shortfall } = history.select(Round, 9, false).await.unwrap();
+        assert!(shortfall.unwrap().line.contains(&advice));
+        let fallback = points[0].keyspaces().remove(0);
+        let advised = history.verified(Round, intact_ms).await.unwrap().keyspaces().remove(0);
+        assert_eq!(fallback.identity(), advised.identity());
+        assert!(advised.is_complete && !fallback.is_complete);
+        // An older state must not replace live keys.
+        assert!(history.select(Round, 9, true).await.map(drop).unwrap_err().line.contains(&advice));
+    }
+}
+
+#[tokio::test]
+async fn verification_is_told_the_last_intact_time() {
+    let empty = History::new();
+    let repository = Repository::open(empty.url()).unwrap();
+    assert_eq!(repository.intact_until(&[]).await, Ok(None));
+    let history = three_rounds();
+    let repository = Repository::open(history.url()).unwrap();
+    assert_eq!(repository.intact_until(&[]).await, Ok(Some(3)));
+    assert_eq!(repository.intact_until(&[(1, 3)]).await, Ok(Some(2)));
+    assert_eq!(repository.intact_until(&[(1, 1)]).await, Ok(None));
+}
+
+#[tokio::test]
+async fn damaged_exact_point_costs_no_other_point() {
+    let mut history = History::new();
+    for (kind, value) in [(Round, "1"), (Exact, "2"), (Round, "3"), (Exact, "4")] {
+        history.append(kind, vec![put("a", value), BatchEnd]);
+    }
+    history.corrupt_body(2);
+    assert_eq!(history.restore(Round, 9).await, "a=3");
+    assert_eq!(history.restore(Exact, 9).await, "a=4");
+}
+
+#[tokio::test]
+async fn unfinished_keyspace_blocks_no_other() {
+    let mut history = three_rounds();
+    history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(2)));
+    history.append(Round, vec![BatchEnd]);
+    let VerifiedPoints { points, shortfall } = history.select(Round, 9, true).await.unwrap();
+    assert!(shortfall.unwrap().line.contains("keyspace db2 is not restored"));
+    assert_eq!(points[0].header().keyspaces.len(), 1);
+    assert!(points[0].keyspaces()[0].is_complete);
+}
+
+#[tokio::test]
+async fn segment_that_cannot_be_read_is_no_damage() {
+    let history = three_rounds();
+    // This release cannot read a segment of version 2.
+    let mut newer = b"\x89ANSERSG\x02\0\0\0\0".to_vec();
+    newer.extend(*blake3::hash(&newer).as_bytes());
+    std::fs::write(history.path(3), newer).unwrap();
+    assert!(history.select(Round, 9, false).await.map(drop).unwrap_err().line.contains("newer anser"));
+}
+
+#[tokio::test]
+async fn gap_and_change_of_site_cause_warnings() {
+    let mut history = three_rounds();
+    assert_eq!(warnings_at(&history, 3 + GAP_MS_MIN).await, "");
+    assert!(warnings_at(&history, 4 + GAP_MS_MIN).await.contains("older than the requested time"));
+    let change = SiteChange { from: Some("east".to_owned()), before_ms: 3 };
+    history.last.progress.keyspaces[0].site_change = Some(change);
+    history.append(Round, vec![BatchEnd]);
+    let advice = format!("data centre east is restored by --before {}", output::utc_ms(3));
+    assert!(warnings_at(&history, 4).await.contains(&advice));
+    assert_eq!(warnings_at(&history, 3).await, "");
+}
+
+#[tokio::test]
+async fn only_a_dropped_keyspace_takes_its_grants_from_the_point() {
+    for is_dropped in [true, false] {
+        let mut history = History::new();
+        let writer = json!({ "Granted": { "db1": "Write" } });
+        let earlier = json!({ "shop": writer, "thief": writer, "tool": writer });
+        history.access = serde_json::from_str(&earlier.to_string()).unwrap();
+        history.append(Round, vec![BatchEnd]);
+        let newest = json!({ "shop": { "Granted": {} }, "thief": "Revoked" });
+        history.access = serde_json::from_str(&newest.to_string()).unwrap();
+        history.last.progress.keyspaces[0].id = KeyspaceId(2);
+        history.last.progress.existing = if is_dropped { Vec::new() } else { vec![KeyspaceId(1)] };
+        history.append(Round, vec![BatchEnd]);
+        let rules = history.verified(Round, 1).await.unwrap().rules();
+        let grants = rules.grants_of(&KeyspaceName::new("db1").unwrap());
+        let grants: Vec<_> = grants.iter().map(|(name, permission)| (name.as_str(), *permission)).collect();
+        assert_eq!(grants, if is_dropped { vec![("shop", Permission::Write)] } else { Vec::new() });
+    }
+}
