@@ -6,9 +6,11 @@ mod failures;
 mod incremental;
 mod linearizable;
 mod overwrite;
+mod resume;
 mod retention;
 mod samples;
 mod snapshots;
+mod undo;
 
 use anser_client::Level;
 use anser_testkit::ledger::{Load, Plan};

@@ -16,7 +16,7 @@ use std::process::{Command, Stdio};
 const KEYS: u64 = 600;
 
 /// Loads keys with incompressible values of 2 KiB.
-fn fill(cluster: &TestCluster) -> Samples {
+pub fn fill(cluster: &TestCluster) -> Samples {
     let value = |n: u64| (0..128).map(|at| format!("{:016x}", scatter(n << 8 | at))).collect::<String>();
     let rows: String =
         (0..KEYS).map(|n| format!("{{\"key\":\"k{n}\",\"value\":\"{}\"}}\n", value(n))).collect();

@@ -99,6 +99,7 @@ impl TestCluster {
     pub fn command(&self) -> Command {
         let mut command = Command::new(self.program.get_program());
         command.env("ANSER_PROFILE", self.profile_path());
+        command.env("XDG_STATE_HOME", self.scratch());
         command
     }
 

@@ -234,6 +234,7 @@ impl LoadArgs {
             name: self.keyspace.clone(),
             may_hold_keys: true,
             retries: false,
+            patience: None,
             model: LazyKeyModel::on_demand(client, self.timeout),
         };
         let import = Import {

@@ -37,7 +37,7 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 /// The objects below a repository's URL.
 #[derive(Clone, Debug)]
 pub(super) struct Store {
-    pub objects: Arc<dyn ObjectStore>,
+    objects: Arc<dyn ObjectStore>,
     /// `None` for a bucket.
     pub directory: Option<PathBuf>,
     /// `None` for a directory.
@@ -250,7 +250,7 @@ impl Store {
     }
 
     /// Removes the temporary files of killed writers, beside an object that exists.
-    pub fn remove_leftovers(&self, path: &Path) {
+    fn remove_leftovers(&self, path: &Path) {
         if let Some(root) = &self.directory {
             directory::remove_leftovers(&root.join(path.as_ref()));
         }
@@ -347,7 +347,7 @@ impl Store {
     }
 
     /// The failure for an error of a request.
-    pub fn failure(&self, error: Error) -> Failure {
+    fn failure(&self, error: Error) -> Failure {
         let (kind, advice) = match error {
             _ if is_disk_full(&error) => (FailureKind::Unavailable, "free space on the directory's disk"),
             Error::InvalidPath { .. } => {

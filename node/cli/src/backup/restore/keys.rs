@@ -1,5 +1,7 @@
 //! The keys of a backup as a source of the bulk writer, and the counts of their outcomes.
 
+use super::record::RestoreRecord;
+use super::selection::KeySelection;
 use crate::backup::format::BackupBatches;
 use crate::bulk::saved::SavedKey;
 use crate::bulk::siblings::{self, KeyModel};
@@ -9,6 +11,7 @@ use crate::failure::{Failure, FailureKind};
 use crate::output;
 use indicatif::ProgressBar;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Maximum number of refused keys that are listed.
 const LISTED_MAX: u64 = 10;
@@ -17,6 +20,10 @@ const LISTED_MAX: u64 = 10;
 #[derive(Debug, Default)]
 pub(super) struct RestoreCounts {
     pub restored: u64,
+    /// Restored keys that an earlier run has written, and that were unchanged.
+    skipped: Arc<AtomicU64>,
+    /// Keys that the backups lack.
+    pub deleted: u64,
     /// Restored keys whose versions have all expired since the backup.
     pub expired: u64,
     /// Keys with siblings in a last-write-wins keyspace, which keeps only the newest.
@@ -26,11 +33,21 @@ pub(super) struct RestoreCounts {
     pub first_failure: Option<Failure>,
 }
 
+impl RestoreCounts {
+    pub fn skipped(&self) -> u64 {
+        self.skipped.load(Ordering::Relaxed)
+    }
+}
+
 /// The selected keys of one backup.
 pub(super) struct BackupKeys<'a> {
     pub batches: BackupBatches,
     /// For each keyspace of the backup, where it is restored.
     pub targets: Vec<Option<Arc<BulkKeyspace>>>,
+    pub selection: &'a KeySelection,
+    pub record: &'a mut RestoreRecord,
+    /// Whether no key may be written, so that one which differs ends the restore.
+    pub only_compares: bool,
     pub bar: &'a ProgressBar,
     pub counts: &'a mut RestoreCounts,
 }
@@ -38,6 +55,8 @@ pub(super) struct BackupKeys<'a> {
 /// A key in flight, or a piece of one.
 pub(super) struct StartedKey {
     target: Arc<BulkKeyspace>,
+    /// Its number in the record.
+    number: u64,
     /// Whether further pieces follow. The last one counts as the key.
     is_continued: bool,
     is_expired: bool,
@@ -50,7 +69,9 @@ impl JobSource for BackupKeys<'_> {
 
     async fn next(&mut self) -> Result<Option<BulkJob<StartedKey>>, Failure> {
         while let Some(entry) = self.batches.next().await? {
-            if let Some(Some(target)) = self.targets.get(entry.keyspace).cloned() {
+            if let Some(Some(target)) = self.targets.get(entry.keyspace).cloned()
+                && self.selection.has_key(&entry.saved.key)
+            {
                 return Ok(Some(self.job(&target, entry.saved)));
             }
         }
@@ -59,8 +80,12 @@ impl JobSource for BackupKeys<'_> {
 
     /// A key that exceeds a limit is reported; any other failure ends the restore.
     fn record(&mut self, JobOutcome { tag, key, result, .. }: JobOutcome<StartedKey>) -> Result<(), Failure> {
-        let StartedKey { target, is_continued, is_expired, left_out } = tag;
+        let StartedKey { target, number, is_continued, is_expired, left_out } = tag;
         let at = |failure: Failure| failure.at(format_args!("{}/{}", target.name, output::key(&key)));
+        // The repetition tries a refused key again, since that differs.
+        if result.as_ref().err().is_none_or(|error| error.exceeds_limit) {
+            self.record.on_acknowledged(number);
+        }
         if is_continued {
             return result.map_err(|error| at(error.failure));
         }
@@ -68,6 +93,7 @@ impl JobSource for BackupKeys<'_> {
         let failure = match result {
             Ok(()) if left_out == 0 => {
                 self.counts.restored += 1;
+                self.counts.skipped.fetch_add(self.only_compares.into(), Ordering::Relaxed);
                 self.counts.expired += u64::from(is_expired);
                 return Ok(());
             }
@@ -107,8 +133,21 @@ impl BackupKeys<'_> {
             None => saved.versions.iter().all(|version| has_passed(version.expires_at_ms)),
         };
         let is_continued = saved.piece.is_some_and(|piece| !piece.is_last);
-        let tag = StartedKey { target: Arc::clone(target), is_continued, is_expired, left_out };
-        BulkJob::store(tag, target, saved.into())
+        let number = self.record.start_entry();
+        let tag = StartedKey { target: Arc::clone(target), number, is_continued, is_expired, left_out };
+        // A large collection is written again from its first piece, which replaces the key. A difference in a
+        // later piece would show only once the earlier ones are gone.
+        let may_be_unchanged = number < self.record.earlier.entries && saved.piece.is_none();
+        if !self.only_compares && !may_be_unchanged {
+            return BulkJob::store(tag, target, saved.into());
+        }
+        if target.model.get() == Some(KeyModel::LastWriteWins) && saved.collections.is_empty() {
+            saved.versions.drain(..saved.versions.len().saturating_sub(1));
+        }
+        if self.only_compares {
+            return BulkJob::verify(tag, target, saved.into(), 0);
+        }
+        BulkJob::store_if_different(tag, target, saved.into(), Arc::clone(&self.counts.skipped))
     }
 }
 

@@ -72,6 +72,12 @@ pub(super) fn may_overlap<'a>(headers: impl Iterator<Item = &'a BackupHeader>) -
     false
 }
 
+/// Whether these parts together have every key.
+pub(super) fn are_whole(parts: &[BackupPart]) -> bool {
+    let counts: BTreeSet<u16> = parts.iter().map(|part| part.count).collect();
+    counts.into_iter().any(|count| (1..=count).all(|number| parts.contains(&BackupPart { number, count })))
+}
+
 /// A warning for each backup of which only some parts are given. Parts may be restored separately.
 pub(super) fn missing<'a>(headers: impl Iterator<Item = &'a BackupHeader>) -> Vec<String> {
     let mut given: BTreeMap<(&str, u16), BTreeSet<u16>> = BTreeMap::new();
@@ -138,6 +144,21 @@ mod tests {
         {
             let second = header(part, "0a", 0, keyspace);
             assert_eq!(may_overlap([&first, &second].into_iter()), expected, "{part} {keyspace}");
+        }
+    }
+
+    #[test]
+    fn only_all_parts_of_one_count_are_whole() {
+        for (parts, expected) in [
+            ("1/1", true),
+            ("2/2 1/2", true),
+            ("1/3 1/1", true),
+            ("1/2 1/2", false),
+            ("1/2 2/3 3/3", false),
+            ("", false),
+        ] {
+            let parts: Vec<BackupPart> = parts.split_whitespace().map(|part| part.parse().unwrap()).collect();
+            assert_eq!(are_whole(&parts), expected, "{parts:?}");
         }
     }
 

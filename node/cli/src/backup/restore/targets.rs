@@ -1,18 +1,16 @@
 //! Prepares the keyspaces of a restore: checks the existing ones, and creates the missing ones.
-//!
-//! Invariant: nothing changes until every keyspace has passed its check.
 
+use super::fitness::Demand;
+use crate::bulk::preflight;
 use crate::bulk::saved::SavedKeyspace;
 use crate::bulk::siblings::KeyModel;
-use crate::bulk::{collections, preflight};
 use crate::definition;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use crate::ring_error::explain;
-use anser_client::keyspaces::{Blind, ChangeError, Keyspace, Properties, Replicas};
+use anser_client::keyspaces::{ChangeError, Keyspace, Properties, Replicas};
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Most attempts to create a keyspace. Each adapts one data centre or level.
@@ -24,106 +22,18 @@ pub(super) struct RestoreTarget {
     pub name: KeyspaceName,
     /// Whether this restore created it.
     pub is_created: bool,
-    /// Whether it may hold keys, which must be read in order to replace them.
-    pub may_hold_keys: bool,
     pub model: KeyModel,
 }
 
-/// The keys with siblings that the backups have for one keyspace.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum SavedSiblings {
-    Counted(u64),
-    /// A pipe or a repository may hold some.
-    Unverified,
-}
-
-impl SavedSiblings {
-    pub fn plus(self, other: SavedSiblings) -> SavedSiblings {
-        match (self, other) {
-            (SavedSiblings::Counted(one), SavedSiblings::Counted(other)) => {
-                SavedSiblings::Counted(one + other)
-            }
-            (SavedSiblings::Unverified, _) | (_, SavedSiblings::Unverified) => SavedSiblings::Unverified,
-        }
-    }
-
-    /// The failure for a restore of these keys into a linearizable keyspace.
-    fn refusal(self, name: &KeyspaceName) -> Failure {
-        let (cause, remedy) = match self {
-            SavedSiblings::Counted(keys) => (
-                format!("{keys} keys of the backup have siblings"),
-                "resolve them and back up again, or choose an available keyspace with --keyspace and --into",
-            ),
-            SavedSiblings::Unverified => (
-                "a repository or a pipe cannot be checked for siblings".to_owned(),
-                "choose an available keyspace, or save the backup to a file, and restore that",
-            ),
-        };
-        Failure::usage(format!(
-            "keyspace {name} is linearizable and holds one value per key, but {cause}; nothing changed; {remedy}"
-        ))
-    }
-}
-
-/// Fails if one of the `typed` keyspaces, as it exists or would be created, cannot store collections.
-pub(super) async fn require_supersede(
+/// Fails if one of the `existing` keyspaces is a target, and holds keys.
+pub(super) async fn require_empty(
     client: &Client,
+    existing: &[SavedKeyspace],
     definitions: &[SavedKeyspace],
-    typed: &BTreeSet<&KeyspaceName>,
-) -> Result<(), Failure> {
-    let existing = if typed.is_empty() { Vec::new() } else { preflight::definitions(client).await? };
-    for saved in definitions.iter().filter(|saved| typed.contains(&saved.name)) {
-        let name = &saved.name;
-        let found = existing.iter().find(|known| known.name == saved.name);
-        let target = found.unwrap_or(saved);
-        if KeyModel::of(target) == KeyModel::Siblings && target.keyspace().blind != Blind::Supersede {
-            let verb = if found.is_some() { "alter" } else { "create" };
-            return Err(Failure::usage(format!(
-                "keyspace {name} would receive collections, which need blind writes that supersede; nothing \
-                 changed; run `anser keyspace {verb} {name} --blind supersede`, and alter it after the restore"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Fails if one of the keyspaces `receiving` streams or large collections is available, or would be so.
-pub(super) async fn require_linearizable(
-    client: &Client,
-    definitions: &[SavedKeyspace],
-    receiving: &BTreeSet<&KeyspaceName>,
-) -> Result<(), Failure> {
-    if receiving.is_empty() {
-        return Ok(());
-    }
-    let existing = preflight::definitions(client).await?;
-    for saved in definitions.iter().filter(|saved| receiving.contains(&saved.name)) {
-        if !existing.iter().find(|known| known.name == saved.name).unwrap_or(saved).is_linearizable {
-            let failure = collections::needs_linearizable().and("nothing changed");
-            return Err(failure.at(format_args!("keyspace {}", saved.name)));
-        }
-    }
-    Ok(())
-}
-
-/// Prepares a keyspace for each definition, and reports the properties that differ from it.
-pub(super) async fn prepare(
-    client: &Client,
-    definitions: &[SavedKeyspace],
-    siblings: &BTreeMap<KeyspaceName, SavedSiblings>,
-    overwrite: bool,
     level: Level,
-) -> Result<BTreeMap<KeyspaceName, RestoreTarget>, Failure> {
-    let before = preflight::definitions(client).await?;
-    let find =
-        |all: &[SavedKeyspace], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
-    for SavedKeyspace { name, is_linearizable, .. } in definitions {
-        let is_linearizable =
-            find(&before, name).map_or(*is_linearizable, |existing| existing.is_linearizable);
-        if is_linearizable && let Some(siblings) = siblings.get(name) {
-            return Err(siblings.refusal(name));
-        }
-        if !overwrite && find(&before, name).is_some() && holds_keys(client, name, level).await? {
+) -> Result<(), Failure> {
+    for SavedKeyspace { name, .. } in definitions {
+        if existing.iter().any(|known| known.name == *name) && holds_keys(client, name, level).await? {
             let line = format!(
                 "keyspace {name} already holds keys; nothing changed; pass --overwrite to replace the keys in \
                  the backup, or choose another keyspace with --keyspace and --into"
@@ -131,14 +41,29 @@ pub(super) async fn prepare(
             return Err(Failure::new(FailureKind::Conflict, line));
         }
     }
-    let mut targets = BTreeMap::new();
-    for definition in definitions {
+    Ok(())
+}
+
+/// Prepares a keyspace for each definition, and reports the properties that differ from it. `before` are the
+/// keyspaces that were checked.
+pub(super) async fn prepare(
+    client: &Client,
+    before: &[SavedKeyspace],
+    definitions: &[SavedKeyspace],
+    demands: &[Demand],
+    overwrite: bool,
+    level: Level,
+) -> Result<Vec<RestoreTarget>, Failure> {
+    let find =
+        |all: &[SavedKeyspace], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
+    let mut targets = Vec::new();
+    for (definition, demand) in definitions.iter().zip(demands) {
         let name = definition.name.clone();
         let at = |failure: Failure| failure.at(format_args!("keyspace {name}"));
-        let is_created = match find(&before, &name) {
+        let is_created = match find(before, &name) {
             None => create(client, definition, overwrite).await.map_err(at)?,
             Some(existing) => {
-                adopt(client, &existing, definition, level).await.map(|()| false).map_err(at)?
+                adopt(client, &existing, definition, demand, level).await.map(|()| false).map_err(at)?
             }
         };
         require_level(client, &name, level).await.map_err(at)?;
@@ -153,7 +78,7 @@ pub(super) async fn prepare(
             ));
         }
         let model = KeyModel::of(&actual);
-        targets.insert(name.clone(), RestoreTarget { name, is_created, may_hold_keys: overwrite, model });
+        targets.push(RestoreTarget { name, is_created, model });
     }
     Ok(targets)
 }
@@ -230,10 +155,15 @@ async fn adopt(
     client: &Client,
     existing: &SavedKeyspace,
     definition: &SavedKeyspace,
+    demand: &Demand,
     level: Level,
 ) -> Result<(), Failure> {
     let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
     let mut properties = alterable(definition.properties.clone());
+    // The collections were found to fit the present setting.
+    if demand.keys.with_collections > 0 {
+        properties.blind = existing.properties.blind;
+    }
     let has_nothing_new = properties == alterable(existing.properties.clone())
         && definition.feed_ms.is_none()
         && definition.options.is_empty();

@@ -104,6 +104,7 @@ impl RedisLoad<'_> {
             name: self.keyspace.clone(),
             may_hold_keys: true,
             retries: true,
+            patience: None,
             model: LazyKeyModel::Known(LazyKeyModel::look_up(client, self.keyspace).await?),
         }))
     }

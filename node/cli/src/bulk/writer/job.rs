@@ -7,6 +7,7 @@ use super::{delete, verify, window_write};
 use crate::bulk::saved::Piece;
 use anser_client::Key;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// An action on one key. The source gets `tag` back with the outcome.
 pub(crate) struct BulkJob<T> {
@@ -19,6 +20,11 @@ pub(crate) struct BulkJob<T> {
 /// What is done with a key.
 pub(crate) enum BulkAction {
     Store(Content),
+    /// Stores a whole key, unless a read shows that it has this content. That adds 1 to `unchanged`.
+    StoreIfDifferent {
+        content: Content,
+        unchanged: Arc<AtomicU64>,
+    },
     /// Stores several pieces of a sorted set. The writer combines their jobs into this one.
     StoreWindow(Box<MemberWindow>),
     /// Compares the key with the content. Expiry times count as equal within the tolerance.
@@ -47,6 +53,17 @@ impl<T> BulkJob<T> {
         BulkJob { tag, target: Arc::clone(target), key, action: BulkAction::Store(content) }
     }
 
+    /// The job that stores a row which is no piece, unless the key has its content.
+    pub fn store_if_different(
+        tag: T,
+        target: &Arc<BulkKeyspace>,
+        row: ImportRow,
+        unchanged: Arc<AtomicU64>,
+    ) -> BulkJob<T> {
+        let action = BulkAction::StoreIfDifferent { content: row.content, unchanged };
+        BulkJob { tag, target: Arc::clone(target), key: row.key, action }
+    }
+
     /// The job that verifies a row.
     pub fn verify(
         tag: T,
@@ -66,7 +83,9 @@ impl<T> BulkJob<T> {
 impl BulkAction {
     pub(super) fn bytes(&self) -> usize {
         match self {
-            BulkAction::Store(content) | BulkAction::Verify { content, .. } => content.bytes(),
+            BulkAction::Store(content)
+            | BulkAction::StoreIfDifferent { content, .. }
+            | BulkAction::Verify { content, .. } => content.bytes(),
             BulkAction::StoreWindow(window) => window.bytes(),
             BulkAction::DeleteIfOlder { .. } => 0,
         }
@@ -76,13 +95,22 @@ impl BulkAction {
         match self {
             BulkAction::Store(content) | BulkAction::Verify { content, .. } => content.piece(),
             BulkAction::StoreWindow(window) => Some(window.place),
-            BulkAction::DeleteIfOlder { .. } => None,
+            BulkAction::StoreIfDifferent { .. } | BulkAction::DeleteIfOlder { .. } => None,
         }
     }
 
     pub(super) async fn run(self, target: &BulkKeyspace, key: &Key) -> Result<(), JobError> {
         match self {
             BulkAction::Store(content) => target.store(key, &content).await,
+            BulkAction::StoreIfDifferent { content, unchanged } => {
+                // Only the write reports the values that a collection hides.
+                let is_whole = !matches!(content, Content::Collection { hidden: 1.., .. });
+                if is_whole && verify::check_exactly(&target.keyspace, key, &content).await.is_ok() {
+                    unchanged.fetch_add(1, Ordering::Relaxed);
+                    return Ok(());
+                }
+                target.store(key, &content).await
+            }
             BulkAction::StoreWindow(window) => {
                 window_write::store(&window, |piece| async move { target.store(key, &piece).await }).await
             }

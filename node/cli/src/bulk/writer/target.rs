@@ -6,7 +6,9 @@ use crate::bulk::preflight::{definitions, no_keyspace};
 use crate::bulk::saved::is_stream;
 use crate::bulk::siblings::{self, KeyModel};
 use crate::failure::{Failure, FailureKind};
+use crate::patience::Patience;
 use anser_client::{Client, Error, ErrorKind, Key, KeyspaceHandle, KeyspaceName, Revision, StoredValue};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
@@ -26,6 +28,8 @@ pub(crate) struct BulkKeyspace {
     pub may_hold_keys: bool,
     /// Whether a replacement is tried again after its timeout. A command that can be resumed need not.
     pub retries: bool,
+    /// Starts the attempts of a request again while the cluster is unavailable.
+    pub patience: Option<Arc<Patience>>,
     pub model: LazyKeyModel,
 }
 
@@ -139,6 +143,19 @@ impl BulkKeyspace {
 
     /// Repeats an idempotent request while its failure may pass.
     pub(super) async fn retry<T, F>(&self, is_piece: bool, write: impl Fn() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let attempts = || self.attempt(is_piece, &write);
+        match &self.patience {
+            Some(patience) => {
+                patience.retry(|error: &Error| error.is_retryable() || error.is_unknown(), attempts).await
+            }
+            None => attempts().await,
+        }
+    }
+
+    async fn attempt<T, F>(&self, is_piece: bool, write: impl Fn() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {

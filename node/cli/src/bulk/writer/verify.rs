@@ -46,7 +46,11 @@ async fn adopt_close_expiry(keyspace: &KeyspaceHandle, key: &Key, row: &mut Cont
 }
 
 /// A collection never equals a string that holds its JSON.
-async fn check_exactly(keyspace: &KeyspaceHandle, key: &Key, row: &Content) -> Result<(), Failure> {
+pub(super) async fn check_exactly(
+    keyspace: &KeyspaceHandle,
+    key: &Key,
+    row: &Content,
+) -> Result<(), Failure> {
     let Content::Collection { collection: expected, piece, .. } = row else {
         let found = keyspace.entry(key).await?.versions;
         compare(row, &found, now_ms())?;

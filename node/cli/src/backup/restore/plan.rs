@@ -1,0 +1,215 @@
+//! Everything that a restore finds out before its first change.
+//!
+//! Invariant (I-396): nothing changes until every keyspace has passed its checks.
+
+use super::fitness::{self, Demand};
+use super::others::{self, KeyLists, OtherKeys};
+use super::parts;
+use super::record::{self, RestoreRecord};
+use super::report::{KeyspaceChange, Preview};
+use super::selection::KeySelection;
+use super::source::OpenedBackup;
+use super::survey::Survey;
+use super::targets::{self, RestoreTarget};
+use crate::backup::contents::BackupContents;
+use crate::bulk::preflight;
+use crate::bulk::saved::SavedKeyspace;
+use crate::failure::{Failure, FailureKind};
+use crate::patience::Patience;
+use crate::{output, parse};
+use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// The options that decide how a restore treats the cluster.
+#[derive(Debug, clap::Args)]
+pub(super) struct RestoreOptions {
+    /// Allow keyspaces that hold keys, and replace the keys that are in the backup
+    #[arg(long)]
+    pub overwrite: bool,
+    /// Also delete the selected keys that the backup lacks, after a question
+    #[arg(long, requires = "overwrite")]
+    pub delete_others: bool,
+    /// Name the point, count the keys that would be written and deleted, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Consistency level of the writes, and of the reads before them
+    #[arg(long, value_name = "LEVEL", value_parser = parse::level, default_value = "quorum")]
+    consistency: Level,
+    /// Timeout per request
+    #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "30s")]
+    pub timeout: Duration,
+    /// How long to repeat a request while the bucket or the cluster is unavailable, once the restore has begun
+    #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse, default_value = "10m")]
+    pub retry_for: Duration,
+}
+
+/// Verified backups whose keys fit their targets.
+pub(super) struct CheckedRestore<'a> {
+    client: &'a Client,
+    selection: &'a KeySelection,
+    options: &'a RestoreOptions,
+    started: Instant,
+    pub sources: Vec<OpenedBackup>,
+    /// The targets, as the backups define them.
+    pub definitions: Vec<SavedKeyspace>,
+    /// The cluster's keyspaces.
+    existing: Vec<SavedKeyspace>,
+    survey: Option<Survey>,
+    /// The keys that `--delete-others` deletes.
+    pub others: Option<OtherKeys>,
+    /// Set if a target holds keys that may not be replaced. A dry run still counts.
+    pub refusal: Option<Failure>,
+    /// Whether an earlier run has written all keys, which may not be replaced, and so are only compared.
+    pub only_compares: bool,
+}
+
+impl RestoreOptions {
+    /// A handle with the level and the timeout of the restore.
+    pub fn keyspace(&self, client: &Client, name: &KeyspaceName) -> KeyspaceHandle {
+        client.keyspace(name.as_str()).with_level(self.consistency).with_timeout(self.timeout)
+    }
+}
+
+impl<'a> CheckedRestore<'a> {
+    pub async fn new(
+        client: &'a Client,
+        sources: Vec<OpenedBackup>,
+        selection: &'a KeySelection,
+        options: &'a RestoreOptions,
+        scratch: PathBuf,
+        started: Instant,
+    ) -> Result<CheckedRestore<'a>, Failure> {
+        let mut restore = CheckedRestore {
+            client,
+            selection,
+            options,
+            started,
+            definitions: selection.definitions(&sources),
+            sources,
+            existing: Vec::new(),
+            survey: None,
+            others: None,
+            refusal: None,
+            only_compares: false,
+        };
+        restore.existing = restore.retry(|| preflight::definitions(client)).await?;
+        let mut lists = options.delete_others.then(|| KeyLists::new(scratch)).transpose()?;
+        // A survey reads the backups once more, so upper bounds that fit spare it.
+        let has_pipe = restore.sources.iter().any(OpenedBackup::is_pipe);
+        let may_be_unfit = !has_pipe && restore.exact_keys().is_none() && restore.require_fit().is_err();
+        if options.dry_run || options.delete_others || may_be_unfit {
+            let survey = Survey::run(&mut restore.sources, selection, &restore.definitions, lists.as_mut());
+            restore.survey = Some(survey.await?);
+        }
+        restore.require_fit()?;
+        if !options.overwrite {
+            restore.check_empty().await?;
+        }
+        if let Some(lists) = lists {
+            restore.others = Some(restore.find_others(lists).await?);
+        }
+        let headers = restore.sources.iter().map(OpenedBackup::header);
+        parts::missing(headers).iter().for_each(|line| output::note(line));
+        Ok(restore)
+    }
+
+    /// Repeats a step for as long as the restore has run, which its failure would waste. A cluster that was
+    /// unavailable from the start is thus reported at once.
+    async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let may_pass = |failure: &Failure| {
+            matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Unreachable)
+        };
+        let limit = self.options.retry_for.min(self.started.elapsed());
+        Patience::new("the cluster", limit).retry(may_pass, step).await
+    }
+
+    fn demands(&self) -> Vec<Demand> {
+        fitness::demands(&self.sources, self.selection, &self.definitions)
+    }
+
+    fn require_fit(&self) -> Result<(), Failure> {
+        fitness::require(&self.existing, &self.definitions, &self.demands())
+    }
+
+    fn exists(&self, name: &KeyspaceName) -> bool {
+        self.existing.iter().any(|known| known.name == *name)
+    }
+
+    /// The number of keys to restore, if it is known.
+    pub fn exact_keys(&self) -> Option<u64> {
+        let is_counted = |source: &OpenedBackup| source.is_file() && !source.is_pipe();
+        let are_counted = self.selection.prefix().is_empty() && self.sources.iter().all(is_counted);
+        (are_counted || self.survey.is_some())
+            .then(|| self.demands().iter().map(|demand| demand.keys.all).sum())
+    }
+
+    async fn check_empty(&mut self) -> Result<(), Failure> {
+        let level = self.options.consistency;
+        let check = || targets::require_empty(self.client, &self.existing, &self.definitions, level);
+        match self.retry(check).await {
+            Err(refusal @ Failure { kind: FailureKind::Conflict, .. }) => {
+                self.only_compares = self.open_record().await?.earlier.is_finished;
+                self.refusal = (!self.only_compares).then_some(refusal);
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    async fn find_others(&self, mut lists: KeyLists) -> Result<OtherKeys, Failure> {
+        let summaries = self.survey.as_ref().map_or(&[][..], |survey| &survey.summaries);
+        others::require_complete(&self.sources, summaries, self.selection, &self.definitions)?;
+        let patience = Patience::new("the cluster", self.options.retry_for);
+        for (index, SavedKeyspace { name, .. }) in self.definitions.iter().enumerate() {
+            if self.exists(name) {
+                let keyspace = self.options.keyspace(self.client, name);
+                let listed = lists.add_present(index, &keyspace, self.selection.prefix(), &patience).await;
+                listed
+                    .map_err(|failure| failure.at(format_args!("keyspace {name}")).and("nothing changed"))?;
+            }
+        }
+        lists.others(self.definitions.len()).await
+    }
+
+    pub fn warn_of_omissions(&self) {
+        self.survey.iter().flat_map(|survey| &survey.summaries).for_each(BackupContents::warn_of_omissions);
+    }
+
+    /// What the restore would do. The counts are exact only after a survey.
+    pub fn preview(&self) -> Preview<'_> {
+        let deleted = |index| self.others.as_ref().and_then(|others| others.counts.get(index)).copied();
+        let mut changes = Vec::new();
+        for (index, (SavedKeyspace { name, .. }, demand)) in
+            self.definitions.iter().zip(self.demands()).enumerate()
+        {
+            changes.push(KeyspaceChange {
+                name: name.clone(),
+                is_created: !self.exists(name),
+                written: demand.keys.all,
+                deleted: deleted(index).unwrap_or(0),
+            });
+        }
+        let consistency = self.survey.as_ref().map(|survey| survey.consistency.clone()).unwrap_or_default();
+        Preview { sources: &self.sources, consistency, changes }
+    }
+
+    /// Makes the first change: creates the missing keyspaces.
+    pub async fn prepare_targets(&self) -> Result<Vec<RestoreTarget>, Failure> {
+        let RestoreOptions { overwrite, consistency, .. } = *self.options;
+        let demands = self.demands();
+        targets::prepare(self.client, &self.existing, &self.definitions, &demands, overwrite, consistency)
+            .await
+    }
+
+    /// The record of this restore into the keyspaces that exist now.
+    pub async fn open_record(&self) -> Result<RestoreRecord, Failure> {
+        let level = self.options.consistency;
+        let identity =
+            || record::identity(self.client, &self.sources, self.selection, &self.definitions, level);
+        Ok(RestoreRecord::open(record::directory().as_deref(), &self.retry(identity).await?))
+    }
+}
