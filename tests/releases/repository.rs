@@ -36,7 +36,9 @@ fn saved_repository_is_restored() {
         let cluster = TestCluster::start_with(&["--nodes", "1"]);
         cluster.anser(&restore).exits(0);
         assert!(cluster.cli("access list").exits(0).text().contains("reports"));
-        for keyspace in ["default", "bank", "events"] {
+        let has_copies = !archive.ends_with("0.6.0/repository.tar.gz");
+        let copied = ["invoices", "ledger"].into_iter().filter(|_| has_copies);
+        for keyspace in ["default", "bank", "events"].into_iter().chain(copied) {
             assert_eq!(lines(&cluster, keyspace), NEWEST, "{keyspace}");
             let target = format!("{keyspace}_earlier");
             let options = ["--before", between.trim(), "--keyspace", keyspace, "--into", target.as_str()];

@@ -15,7 +15,10 @@ export ANSER_PROFILE=$work/cluster/operator.toml
 "$anser" keyspace create bank --mode linearizable --feed 1h
 "$anser" keyspace create events --grouped --feed 1h
 "$anser" access grant reports bank read
-keyspaces=(default bank events)
+# From 0.7.0 on, these are copied.
+"$anser" keyspace create invoices
+"$anser" keyspace create ledger --mode linearizable
+keyspaces=(default bank events invoices ledger)
 
 for keyspace in "${keyspaces[@]}"; do
     for key in kept changed deleted; do "$anser" put "$keyspace/{a}$key" first; done

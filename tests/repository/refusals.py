@@ -176,15 +176,15 @@ def unreachable_bucket(rig: Rig) -> None:
 
 
 def late_feed(rig: Rig) -> None:
-    """A keyspace without a feed fails one round, but a following writer waits for the feed."""
+    """An absent keyspace fails one round, but a following writer waits for it, and then for its feed."""
     repository = Repository(rig, rig.in_directory(), f"db{next(rig.numbers)}")
-    rig.run(f"keyspace create {repository.keyspace}")
-    rig.wait_serving(repository.keyspace)
-    assert_refused(rig.attempt(repository.line("backup")), [USAGE], "--feed")
+    assert_refused(rig.attempt(repository.line("backup")), [USAGE], repository.keyspace)
     with repository.writer("--follow --every 1s"):
         wait_for("the writer waits", lambda: "not started" in rig.log.read_text())
+        rig.run(f"keyspace create {repository.keyspace}")
+        rig.wait_serving(repository.keyspace)
+        wait_for("there is a copy", lambda: repository.inspect("--list --max-age 5m").returncode == 0)
         rig.run(f"keyspace alter {repository.keyspace} --feed 1h")
-        wait_for("there is a point", lambda: repository.inspect("--list --max-age 5m").returncode == 0)
         repository.write_and_wait("later")
 
 

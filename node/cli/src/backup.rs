@@ -56,8 +56,8 @@ Examples:
   anser backup --verify nightly.anser
 
 A repository gets a full copy, and then only the keys that change. Each round is a restore point, and
-an interrupted one resumes. Its keyspaces need --feed. The credentials and the endpoint of a bucket
-come from the AWS_* variables.
+an interrupted one resumes. A keyspace without --feed is copied whole in each run or, with --follow,
+once per generation. The credentials and the endpoint of a bucket come from the AWS_* variables.
 
 The cluster keeps serving. A file holds every write that was acknowledged before it started and
 reached one of the replicas read, or a newer version of that key. Nodes that could not be read,
@@ -97,7 +97,7 @@ pub struct BackupArgs {
     no_snapshot: bool,
     /// Instead of writing, check that FILE or the repository is complete and intact; needs no cluster
     #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every"])]
-    #[arg(conflicts_with = "allow_lost_pages")]
+    #[arg(conflicts_with = "allow_lost_pages", group = "inspection")]
     verify: bool,
     #[command(flatten)]
     incremental: BaseArgs,

@@ -134,6 +134,12 @@ impl Client {
         self.shared.clock.now_ms()
     }
 
+    /// Like [`Client::cluster_time_ms`], after a new sample of the nodes' clocks. `None` if no node answers.
+    #[doc(hidden)]
+    pub async fn sample_cluster_time_ms(&self) -> Option<u64> {
+        witnesses::sample_now(&self.shared).await.then(|| self.cluster_time_ms())
+    }
+
     /// Returns a stream of the client's connection and failover events. Every stream gets every event.
     ///
     /// A stream starts with the current state: a `Connected` for each connected node, an `UnknownDataCentre`

@@ -14,6 +14,7 @@ use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersio
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
 use anser_proto::drivers::retry::Attempt;
+use anser_proto::feed::read::FeedPosition;
 use anser_proto::quorum::gossip::PeerState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -54,6 +55,13 @@ impl Ring {
     #[doc(hidden)]
     pub fn scan_position(&self, keyspace: KeyspaceId, key: &Key) -> impl Ord + use<> {
         self.record.position_of(keyspace, key)
+    }
+
+    /// The position that a keyspace's feed gives a key. This may change in any release.
+    #[doc(hidden)]
+    pub fn feed_position(&self, keyspace: KeyspaceId, key: &Key) -> FeedPosition {
+        let (partition, position) = self.record.position_of(keyspace, key);
+        FeedPosition::of_key(partition, position.0, key, self.record.is_grouped(keyspace))
     }
 
     /// The ring version. It increases by one with every change.

@@ -35,6 +35,18 @@ pub(crate) async fn check_clock(shared: &ClientCore, node: NodeId, sample: Clock
     shared.clock.adopt(&samples);
 }
 
+/// Updates the clock from a new sample. Returns whether a node has answered.
+pub(crate) async fn sample_now(shared: &ClientCore) -> bool {
+    let peers = route::any_order(&shared.view(), &mut shared.random());
+    for peer in peers.iter().take(1 + WITNESSES) {
+        if let Some(sample) = take_sample(shared, peer).await {
+            check_clock(shared, peer.node, sample).await;
+            return true;
+        }
+    }
+    false
+}
+
 async fn take_sample(shared: &ClientCore, peer: &Arc<Peer>) -> Option<ClockSample> {
     // A handshake within the round trip would make the sample less precise.
     peer.version(&shared.endpoint).await?;

@@ -3,10 +3,16 @@
 //! The writer's whole state is in the repository, so it can be killed at any time and resume on any machine.
 
 mod appender;
+mod clock;
+mod copier;
+mod costly;
 mod expiry;
 mod generations;
 mod inspection;
+mod listing;
 mod metrics;
+mod points;
+mod retries;
 mod rounds;
 mod scope;
 #[cfg(test)]
@@ -21,11 +27,12 @@ use crate::{ClientArgs, output, parse};
 use anser_client::{Client, KeyspaceName, Level};
 use anser_node::duration;
 use clap::builder::NonEmptyStringValueParser;
+use retries::retry_pause;
 use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
-use writer::{RepositoryWriter, retry_pause};
+use writer::RepositoryWriter;
 
 /// The options of `anser backup` for repositories.
 #[derive(Debug, clap::Args)]
@@ -53,7 +60,7 @@ pub(crate) struct RepositoryArgs {
     /// Encrypt segments for this public key, with the program age; may be repeated
     #[arg(long, value_name = "KEY", conflicts_with_all = ["list", "verify"])]
     recipient: Vec<String>,
-    /// Accept a server that cannot keep a second writer from overwriting segments
+    /// Use a server without conditional puts, where a second writer would overwrite segments
     #[arg(long, conflicts_with_all = ["list", "verify"])]
     single_writer: bool,
     /// With --follow, serve the times of the newest points to Prometheus, at /metrics
@@ -63,16 +70,16 @@ pub(crate) struct RepositoryArgs {
     #[arg(long, value_name = "FILE", value_parser = parse::path(), conflicts_with_all = ["list", "verify"])]
     metrics_file: Option<PathBuf>,
     /// Instead of writing, print a line of JSON for each generation; needs no cluster
-    #[arg(long, conflicts_with_all = ["verify", "keyspace"])]
+    #[arg(long, conflicts_with_all = ["verify", "keyspace"], group = "inspection")]
     list: bool,
-    /// With --list, exit with status 3 if the newest point is older than this. Keyspaces that never had a
-    /// feed are not backed up, and not checked
+    /// With --list, exit with status 3 if the newest point is older than this. Keyspaces without a feed
+    /// only cause a warning, unless there are no others
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "list")]
     #[arg(conflicts_with_all = ["verify", "follow", "keyspace", "keep_for", "recipient"])]
     max_age: Option<Duration>,
-    /// With --verify, decrypt segments with the secret key in this file; may be repeated
-    #[arg(long, value_name = "FILE", value_parser = parse::path(), requires = "verify")]
-    #[arg(conflicts_with_all = ["list", "follow", "keyspace", "keep_for", "part"])]
+    /// With --verify or --list, decrypt segments with the secret key in this file; may be repeated
+    #[arg(long, value_name = "FILE", value_parser = parse::path(), requires = "inspection")]
+    #[arg(conflicts_with_all = ["follow", "keyspace", "keep_for"])]
     identity: Vec<PathBuf>,
 }
 
@@ -89,11 +96,16 @@ pub(crate) struct RepositoryCommand<'a> {
 
 impl RepositoryCommand<'_> {
     pub async fn run(&self) -> Result<(), Failure> {
+        let identities = AgeIdentity::read_all(&self.args.identity)?;
         if self.args.list {
-            return inspection::list(self.url, self.scan.part, self.args.max_age).await;
+            return listing::list(self.url, self.scan.part, self.args.max_age, &identities).await;
+        }
+        if !self.verify && !identities.is_empty() {
+            return Err(Failure::usage(
+                "--identity needs --verify or --list; a writer needs only --recipient",
+            ));
         }
         if self.verify {
-            let identities = AgeIdentity::read_all(&self.args.identity)?;
             let verified = interruptible(inspection::verify(self.url, &identities)).await?;
             return verified.print(self.client.json);
         }

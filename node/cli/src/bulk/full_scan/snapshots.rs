@@ -17,6 +17,8 @@ pub enum SnapshotChoice {
     Auto,
     /// The backup fails without a snapshot.
     Required,
+    /// Like `Required`, for a command that has no option to allow a scan.
+    Only,
     /// They are scanned.
     Off,
 }
@@ -108,6 +110,9 @@ impl Snapshots {
             return Err(error.into());
         }
         let failure = Failure::from(error).at(event);
+        if self.choice == SnapshotChoice::Only {
+            return Err(failure);
+        }
         if self.choice == SnapshotChoice::Required {
             return Err(failure.and("try again, or omit --snapshot to allow a scan"));
         }

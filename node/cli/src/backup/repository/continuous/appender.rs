@@ -3,34 +3,34 @@
 //! Invariant (I-304): a stored cursor covers only batches that end in its segment or an earlier one. Every
 //! method may fail or be cancelled; [`Appender::recover`] then repeats an upload with the same bytes.
 
-use super::age_of;
-use super::scope::BackupScope;
+mod health;
+mod keyspaces;
+
+use super::clock::WriterClock;
+use super::scope::{BackupScope, SavedHistory};
 use crate::backup::format::{BackupEncoder, BackupHeader, BackupSummary, SegmentItem};
 use crate::backup::repository::{
     KeyspaceProgress, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SavedAccess,
     SegmentKind, encrypt,
 };
-use crate::bulk::saved::BackupPart;
 use crate::clock::now_ms;
 use crate::failure::{Failure, FailureKind};
-use crate::output;
 use anser_client::feed::FeedCursor;
-use anser_model::KeyspaceId;
+use anser_model::{KeyspaceId, KeyspaceName};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::mem;
-use std::time::{Duration, Instant};
+use std::rc::Rc;
+use std::time::Instant;
 
 /// The least weight of a segment, since each costs a restore one request.
 const SEGMENT_WEIGHT_MIN: u64 = 64 << 10;
-/// How long a new generation waits for a failing keyspace. One that recovers later has no new point until it
-/// has been copied again.
-const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The writer of one generation.
 pub(super) struct Appender {
     repository: Repository,
     recipients: Vec<String>,
+    pub clock: Rc<WriterClock>,
     /// The preamble of the newest stored segment.
     pub stored: Preamble,
     /// The progress including the unstored segment. Its cursors are not rounded.
@@ -44,7 +44,11 @@ pub(super) struct Appender {
     /// two generations that shared it could each keep trying the same one.
     pub snapshot_failures: usize,
     /// That of the round's scope.
-    saved_ms: BTreeMap<KeyspaceId, u64>,
+    saved: BTreeMap<KeyspaceId, SavedHistory>,
+    /// The keyspaces that `progress` records as omitted, once this writer has sealed their names.
+    omitted: Option<Vec<(KeyspaceId, KeyspaceName)>>,
+    /// Whether the generation began without encryption, which the writer now uses.
+    pub has_clear_text: bool,
     /// Whether the header has the cluster's access rules.
     has_access: bool,
     /// Whether the next round must be stored even if it finds no change.
@@ -82,6 +86,8 @@ struct OpenSegment {
     keyspace: Option<usize>,
     continues_batch: bool,
     batches: u64,
+    /// Whether it has keys of a keyspace's first copy in the generation.
+    has_first_copy: bool,
 }
 
 struct ClosedSegment {
@@ -95,7 +101,7 @@ impl OpenSegment {
     fn new(header: &BackupHeader, continues_batch: bool) -> OpenSegment {
         let (encoder, body) =
             BackupEncoder::start(BackupHeader { started_at_ms: now_ms(), ..header.clone() });
-        OpenSegment { encoder, body, keyspace: None, continues_batch, batches: 0 }
+        OpenSegment { encoder, body, keyspace: None, continues_batch, batches: 0, has_first_copy: false }
     }
 }
 
@@ -104,12 +110,14 @@ impl Appender {
     pub fn new(
         repository: &Repository,
         recipients: &[String],
+        clock: &Rc<WriterClock>,
         stored: Preamble,
         scope: &BackupScope,
     ) -> Appender {
         let mut appender = Appender {
             repository: repository.clone(),
             recipients: recipients.to_vec(),
+            clock: Rc::clone(clock),
             progress: stored.progress.clone(),
             stored,
             header: scope.header.clone(),
@@ -117,7 +125,9 @@ impl Appender {
             stalled: BTreeMap::new(),
             advanced_at: BTreeMap::new(),
             snapshot_failures: 0,
-            saved_ms: BTreeMap::new(),
+            saved: BTreeMap::new(),
+            omitted: None,
+            has_clear_text: false,
             has_news: true,
             summary: BackupSummary::default(),
             kind: SegmentKind::Round,
@@ -130,86 +140,13 @@ impl Appender {
             is_displaced: false,
             segment_bytes: SEGMENT_BYTES,
         };
-        appender.select(&scope.ids);
+        appender.select(scope);
         appender
     }
 
     /// The writer of the next generation.
     pub fn successor(&self, scope: &BackupScope) -> Appender {
-        Appender::new(&self.repository, &self.recipients, self.stored.next_origin(), scope)
-    }
-
-    /// Fails if another writer has started the next generation, which restores would prefer to this one.
-    pub async fn check_newest(&mut self) -> Result<(), Failure> {
-        let next = self.stored.generation + 1;
-        if !self.repository.has(next, 1).await? {
-            return Ok(());
-        }
-        self.is_displaced = true;
-        let line = format!("another writer has started generation {next}; run only one for a repository");
-        Err(Failure::new(FailureKind::Conflict, line))
-    }
-
-    /// Whether a stored segment is missing, with a warning if so. Unless `lists` is set, it checks only the
-    /// first and the newest.
-    pub async fn is_broken(&self, lists: bool) -> Result<bool, Failure> {
-        let Preamble { generation, number, .. } = self.stored;
-        let is_whole = if lists {
-            let listed = self.repository.generation(generation).await?;
-            (1..=number).all(|segment| listed.segments.contains_key(&segment))
-        } else {
-            number == 0
-                || (self.repository.has(generation, 1).await?
-                    && self.repository.has(generation, number).await?)
-        };
-        if !is_whole {
-            output::note(&format!("warning: generation {generation} has lost a segment; starting a new one"));
-        }
-        Ok(!is_whole)
-    }
-
-    /// Finds the keyspaces that have lost their feed, or whose points are long overdue.
-    pub fn find_stalled(&mut self, scope: &BackupScope, exact_every: Duration) {
-        self.stalled = scope.feedless.iter().map(|(id, _)| (*id, SegmentKind::Round)).collect();
-        let exact = self.exact_keyspaces();
-        let newest_ms = self.progress.newest_round.map_or(0, |point| point.ended_ms);
-        for (index, known) in self.progress.keyspaces.iter().enumerate() {
-            let is_overdue = known.behind_since.is_some_and(|start| age_of(start.time_ms) >= STALL_TIMEOUT);
-            // A long copy would never end if a successor could discard it after any failure.
-            let advances = self.advanced_at.get(&known.id).is_some_and(|at| at.elapsed() < STALL_TIMEOUT);
-            if is_overdue && !advances {
-                self.stalled.insert(known.id, SegmentKind::Round);
-            } else if exact.contains(&index)
-                && let Some(point) = known.exact.or(self.progress.first_round)
-            {
-                let lag = Duration::from_millis(newest_ms.saturating_sub(point.ended_ms));
-                if lag.saturating_sub(exact_every) >= STALL_TIMEOUT {
-                    self.stalled.entry(known.id).or_insert(SegmentKind::Exact);
-                }
-            }
-        }
-    }
-
-    /// Withdraws the keyspaces that are behind in the predecessor, until they have been read again. Their
-    /// copies here may be older than their last points there, which they would replace.
-    pub fn withdraw_behind(&mut self, predecessor: &Progress) {
-        for known in &mut self.progress.keyspaces {
-            if predecessor.keyspaces.iter().any(|old| old.id == known.id && old.behind_since.is_some()) {
-                known.is_read = false;
-                known.round = None;
-                known.exact = None;
-            }
-        }
-    }
-
-    /// Keeps the cursors of these keyspaces. The others are forgotten, so a keyspace that returns is read in
-    /// full.
-    fn select(&mut self, ids: &[KeyspaceId]) {
-        let known = mem::take(&mut self.progress.keyspaces);
-        for &id in ids {
-            let new = KeyspaceProgress::new(id);
-            self.progress.keyspaces.push(known.iter().find(|known| known.id == id).cloned().unwrap_or(new));
-        }
+        Appender::new(&self.repository, &self.recipients, &self.clock, self.stored.next_origin(), scope)
     }
 
     /// Gives up an unfinished batch or exact point, and stores the complete batches of rounds.
@@ -219,62 +156,48 @@ impl Appender {
             self.summary = BackupSummary::default();
         }
         self.kind = SegmentKind::Round;
+        // If this fails, an open segment may still end within the abandoned batch.
+        self.store().await?;
         self.is_in_batch = false;
-        self.store().await
+        Ok(())
+    }
+
+    /// Like [`Self::recover`], but leaves a segment open if its last batch is complete.
+    pub async fn prepare_batch(&mut self) -> Result<(), Failure> {
+        if self.is_in_batch || self.kind == SegmentKind::Exact || self.closed.is_some() {
+            return self.recover().await;
+        }
+        Ok(())
     }
 
     /// Starts a round, or resumes the unfinished one.
     pub async fn begin_round(&mut self, scope: &BackupScope) -> Result<(), Failure> {
         self.recover().await?;
-        self.saved_ms.clone_from(&scope.saved_ms);
-        let ids = self.progress.keyspaces.iter().map(|known| &known.id);
-        let has_access = scope.access_omitted.is_none();
-        if self.header != scope.header || ids.ne(&scope.ids) || self.has_access != has_access {
-            self.has_access = has_access;
-            self.header = scope.header.clone();
-            self.select(&scope.ids);
-            self.has_news = true;
-        }
+        self.adopt(scope).await?;
         if self.progress.open_round.is_none() {
-            self.progress.open_round = Some(self.start_point());
+            self.progress.open_round = Some(self.start_point()?);
         }
         Ok(())
     }
 
     /// Starts an exact point. Only exact points may lie between it and a stored round.
-    pub fn begin_exact(&mut self) -> PointStart {
+    pub fn begin_exact(&mut self) -> Result<PointStart, Failure> {
+        let start = self.start_point()?;
         self.kind = SegmentKind::Exact;
-        self.start_point()
+        Ok(start)
     }
 
-    fn start_point(&mut self) -> PointStart {
-        self.changes = 0;
-        self.bytes = 0;
-        PointStart { segment: self.stored.number + 1, time_ms: now_ms() }
-    }
-
-    /// The cursor of the keyspace with this index in the header.
-    pub fn cursor(&self, keyspace: usize) -> Result<Option<FeedCursor>, Failure> {
-        let text = self.progress.keyspaces.get(keyspace).and_then(|known| known.cursor.as_deref());
-        text.map(str::parse::<FeedCursor>).transpose().map_err(Failure::usage)
-    }
-
-    /// The indexes of the keyspaces that an exact point after the last round covers.
-    pub fn snapshot_keyspaces(&self) -> Vec<usize> {
-        let mut indexes = self.exact_keyspaces();
-        indexes
-            .retain(|index| self.progress.keyspaces.get(*index).is_some_and(|it| it.behind_since.is_none()));
-        indexes
-    }
-
-    /// The indexes of the keyspaces that can have exact points. A part has none, since the commit records of
-    /// its transactions are in all parts.
-    pub fn exact_keyspaces(&self) -> Vec<usize> {
-        if self.header.part != BackupPart::ALL {
-            return Vec::new();
+    fn start_point(&mut self) -> Result<PointStart, Failure> {
+        // The point also reports the copies that have advanced since the last round.
+        if !self.progress.keyspaces.iter().any(|known| known.is_copied && known.is_read) {
+            self.changes = 0;
+            self.bytes = 0;
         }
-        let keyspaces = self.header.keyspaces.iter().enumerate();
-        keyspaces.filter(|(_, keyspace)| keyspace.is_linearizable).map(|(index, _)| index).collect()
+        self.next_start()
+    }
+
+    fn next_start(&self) -> Result<PointStart, Failure> {
+        Ok(PointStart { segment: self.stored.number + 1, time_ms: self.clock.next_ms()? })
     }
 
     /// Adds an item to a batch. First stores the segment, if that is full.
@@ -294,6 +217,8 @@ impl Appender {
         }
         self.is_in_batch = !matches!(item, SegmentItem::BatchEnd);
         open.batches += u64::from(!self.is_in_batch);
+        let known = self.progress.keyspaces.get(keyspace);
+        open.has_first_copy |= known.is_some_and(|known| known.is_copied && known.round.is_none());
         open.body.append(&mut open.encoder.item(item));
         self.has_news = true;
     }
@@ -315,18 +240,22 @@ impl Appender {
     /// Ends the round. If it has found a change, or `is_required`, it becomes a point of the keyspaces that
     /// it has read.
     pub async fn end_round(&mut self, is_required: bool) -> Result<(), Failure> {
+        let ended_ms = self.clock.next_ms()?;
         let Some(start) = self.progress.open_round.take() else { return Ok(()) };
         let has_caught_up = |known: &KeyspaceProgress| known.is_read && known.behind_since.is_some();
         let is_point = self.has_news || is_required || self.progress.keyspaces.iter().any(has_caught_up);
-        let point = self.point(start, self.time_ms());
+        let point = self.point(start, ended_ms);
         for known in &mut self.progress.keyspaces {
+            if known.is_copied && !known.is_read {
+                continue;
+            }
             // A keyspace that was behind has continued an earlier round of its feed.
             let since = known.behind_since.take().unwrap_or(start);
             if !mem::take(&mut known.is_read) {
-                known.behind_since = Some(match self.saved_ms.get(&known.id) {
+                known.behind_since = Some(match self.saved.get(&known.id) {
                     // Its point in an earlier generation keeps ageing.
-                    Some(&saved_ms) if known.round.is_none() => {
-                        PointStart { segment: 0, time_ms: saved_ms.min(since.time_ms) }
+                    Some(history) if known.round.is_none() => {
+                        PointStart { segment: 0, time_ms: history.saved_ms.min(since.time_ms) }
                     }
                     _ => since,
                 });
@@ -360,11 +289,6 @@ impl Appender {
         self.store_point(point).await
     }
 
-    /// The present time, but after that of the newest segment, even if the clock has been set back.
-    pub fn time_ms(&self) -> u64 {
-        now_ms().max(self.stored.time_ms.saturating_add(1))
-    }
-
     fn point(&self, start: PointStart, ended_ms: u64) -> Point {
         Point {
             first_segment: start.segment,
@@ -378,6 +302,7 @@ impl Appender {
         let exact = self.exact_keyspaces();
         let mut keyspaces = self.progress.keyspaces.iter().enumerate();
         let is_complete = keyspaces.all(|(index, known)| match self.stalled.get(&known.id) {
+            _ if known.is_copied => true,
             Some(SegmentKind::Round) => true,
             Some(SegmentKind::Exact) => known.round.is_some(),
             None => known.round.is_some() && (known.exact.is_some() || !exact.contains(&index)),
@@ -393,21 +318,23 @@ impl Appender {
 
     /// Stores the segment, if there is one.
     pub async fn store(&mut self) -> Result<(), Failure> {
-        if let Some(open) = self.open.take() {
-            self.close(open, self.time_ms());
+        if self.open.is_some() {
+            // A wrong clock must leave the segment open, since the cursors already cover it.
+            let time_ms = self.clock.next_ms()?;
+            if let Some(open) = self.open.take() {
+                self.close(open, time_ms);
+            }
         }
         self.upload().await
     }
 
     fn close(&mut self, open: OpenSegment, time_ms: u64) {
         assert!(self.closed.is_none(), "a segment was opened before the previous one was stored");
-        let OpenSegment { encoder, mut body, continues_batch, batches, .. } = open;
+        let OpenSegment { encoder, mut body, continues_batch, batches, has_first_copy, .. } = open;
         let summary = BackupSummary { keys: encoder.keys(), ..mem::take(&mut self.summary) };
         body.append(&mut encoder.finish(summary));
-        let weight = match self.stored.progress.first_round {
-            None => &mut self.progress.first_weight,
-            Some(_) => &mut self.progress.later_weight,
-        };
+        let is_first = has_first_copy || self.stored.progress.first_round.is_none();
+        let weight = if is_first { &mut self.progress.first_weight } else { &mut self.progress.later_weight };
         *weight = weight.saturating_add(SEGMENT_WEIGHT_MIN.max(body.len() as u64));
         if self.has_access {
             self.progress.access = Some(SavedAccess { segment: self.stored.number + 1, time_ms });

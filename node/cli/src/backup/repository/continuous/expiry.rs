@@ -3,9 +3,9 @@
 //! Invariant (I-307): a generation is deleted only after its replacement has been verified. Its segments go
 //! from the newest to the oldest, so an interrupted deletion leaves no gap.
 
+use super::clock::CLOCK_ERROR_MS_MAX;
 use crate::backup::repository::retention::{Expired, GenerationState, RetentionRule, choose_expired};
 use crate::backup::repository::{Generation, Preamble, Repository, SegmentError};
-use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;
@@ -28,6 +28,8 @@ pub(super) struct Expiry {
     unverified: Option<(Generation, Option<Preamble>)>,
     /// The generations that have failed verification, and so replace none.
     damaged: BTreeSet<u64>,
+    /// Whether the last search or deletion has failed.
+    pub is_failing: bool,
 }
 
 impl Expiry {
@@ -40,18 +42,27 @@ impl Expiry {
             expired: None,
             unverified: None,
             damaged: BTreeSet::new(),
+            is_failing: false,
         }
     }
 
-    /// Deletes expired segments, for about `budget` at most.
-    pub async fn run(&mut self, budget: Duration) -> Result<(), Failure> {
+    /// Deletes the segments that have expired by `now_ms`, for about `budget` at most.
+    pub async fn run(&mut self, now_ms: u64, budget: Duration) -> Result<(), Failure> {
+        let result = self.delete_expired(now_ms, budget).await;
+        self.is_failing |= result.is_err();
+        result
+    }
+
+    async fn delete_expired(&mut self, now_ms: u64, budget: Duration) -> Result<(), Failure> {
         let started = Instant::now();
         while started.elapsed() < budget {
             if self.expired.is_none() && Instant::now() >= self.search_at {
                 self.search_at = Instant::now() + SEARCH_INTERVAL_MAX.min(self.keep_for / 4);
-                if let Some((expired, replacement)) = self.search().await? {
+                if let Some((expired, replacement)) = self.search(now_ms).await? {
                     self.expired = Some(expired);
                     self.unverified = Some((replacement, None));
+                } else {
+                    self.is_failing = false;
                 }
             }
             if self.unverified.is_some() {
@@ -62,6 +73,7 @@ impl Expiry {
             let Some(mut generation) = self.expired.take() else { break };
             if let Some((number, _)) = generation.segments.pop_last() {
                 self.repository.delete(generation.number, number).await?;
+                self.is_failing = false;
                 self.expired = Some(generation);
             } else {
                 output::note(&format!("deleted generation {}", generation.number));
@@ -92,11 +104,11 @@ impl Expiry {
     }
 
     /// An expired generation, and the one that replaces it.
-    async fn search(&self) -> Result<Option<(Generation, Generation)>, Failure> {
+    async fn search(&self, now_ms: u64) -> Result<Option<(Generation, Generation)>, Failure> {
         let keep_for_ms = u64::try_from(self.keep_for.as_millis()).unwrap_or(u64::MAX);
         let access = self.repository.find_access(drop).await?;
         let rule = RetentionRule {
-            start_ms: now_ms().saturating_sub(keep_for_ms),
+            start_ms: now_ms.saturating_sub(keep_for_ms),
             existing: &self.existing,
             access_generation: access.map(|(generation, _)| generation.number),
         };
@@ -108,9 +120,9 @@ impl Expiry {
                 continue;
             }
             let state = self.read_state(&generation, rule).await?;
-            // The later generations are younger still.
+            // The later generations are younger still, unless a wrong clock has dated this one.
             let is_young = state.last.complete_ms.is_some() && !rule.was_complete(&state.last);
-            let is_last = is_young && state.last_ms <= now_ms();
+            let is_last = is_young && state.last_ms <= now_ms.saturating_add(CLOCK_ERROR_MS_MAX);
             states.push(state);
             generations.insert(number, generation);
             if let Some(Expired { generation, replacement }) = choose_expired(&states, rule) {

@@ -3,15 +3,13 @@
 //! Invariant (I-308): a writer adds neither another cluster's data to a repository, nor plain segments to an
 //! encrypted one.
 
-use crate::backup::repository::{Generation, Preamble, Progress, Repository, SegmentError};
+use crate::backup::repository::{Generation, Preamble, Progress, Repository, RepositoryScope, SegmentError};
 use crate::failure::Failure;
 use crate::output;
 use std::time::Duration;
 
 /// Later rounds of less weight start no generation. A small, busy keyspace would get one every few rounds.
 const LATER_WEIGHT_MIN: u64 = 64 << 20;
-/// A generation that is dated further ahead is replaced, since its times cannot go back.
-pub(super) const CLOCK_ERROR_MS_MAX: u64 = 60_000;
 
 /// The segments after which a writer continues.
 #[derive(Debug)]
@@ -19,6 +17,10 @@ pub(super) struct Resumption {
     pub current: Preamble,
     /// The newer generation, if one is still incomplete.
     pub next: Option<Preamble>,
+    /// The scope of the newest readable segment. A new repository holds all keyspaces.
+    pub scope: RepositoryScope,
+    /// The latest time in the generations that are continued or have just been given up.
+    pub newest_ms: u64,
 }
 
 /// Checks that the repository accepts this writer, and finds where it continues. Changes nothing.
@@ -36,7 +38,8 @@ pub(super) async fn resume(
     let origin = |generation| Preamble::origin(cluster_id.to_owned(), repository.part, generation);
     let mut newest: Option<Preamble> = None;
     let mut damage = None;
-    let mut is_admitted = false;
+    let mut scope = None;
+    let mut newest_ms = 0;
     for number in repository.generations().await?.into_iter().rev() {
         let generation = repository.generation(number).await?;
         if generation.segments.is_empty() {
@@ -44,12 +47,14 @@ pub(super) async fn resume(
         }
         if let Some(witness) = repository.last_readable(&generation, drop).await? {
             admit(&witness, cluster_id, encrypts)?;
-            is_admitted = true;
+            scope.get_or_insert(witness.progress.scope);
+            newest_ms = witness.time_ms.max(newest_ms);
         }
         match intact_end(repository, &generation).await {
             Ok(current) if current.progress.complete_ms.is_some() => {
                 warn_of(damage);
-                return Ok(Resumption { current, next: newest });
+                let scope = scope.unwrap_or(current.progress.scope);
+                return Ok(Resumption { current, next: newest, scope, newest_ms });
             }
             Ok(incomplete) => {
                 newest.get_or_insert(incomplete);
@@ -60,17 +65,20 @@ pub(super) async fn resume(
                     newest = Some(origin(number + 1));
                     damage = Some(error);
                 }
-                if is_admitted {
+                if scope.is_some() {
                     break;
                 }
             }
         }
     }
-    if !is_admitted && let Some(error) = &damage {
+    if scope.is_none()
+        && let Some(error) = &damage
+    {
         return Err(Failure::usage(error).and("no intact segment was found; use another repository"));
     }
     warn_of(damage);
-    Ok(Resumption { current: newest.unwrap_or_else(|| origin(1)), next: None })
+    let current = newest.unwrap_or_else(|| origin(1));
+    Ok(Resumption { current, next: None, scope: scope.unwrap_or(RepositoryScope::All), newest_ms })
 }
 
 /// How the generations end, damaged or not, from the newest back to a complete one.
@@ -88,6 +96,18 @@ pub(super) async fn recent_progress(repository: &Repository) -> Result<Vec<Progr
     Ok(recent)
 }
 
+/// Whether a generation began without encryption. Once one segment is encrypted, all later ones are.
+pub(super) async fn has_clear_text(
+    repository: &Repository,
+    generation: &Generation,
+) -> Result<bool, Failure> {
+    match repository.preamble(generation, 1).await {
+        Ok(first) => Ok(!first.is_encrypted),
+        Err(SegmentError::Unreadable(failure)) => Err(failure),
+        Err(SegmentError::Damaged { .. }) => Ok(false),
+    }
+}
+
 fn warn_of(damage: Option<SegmentError>) {
     if let Some(error) = damage {
         output::note(&format!("warning: {error}; starting a new generation"));
@@ -95,10 +115,7 @@ fn warn_of(damage: Option<SegmentError>) {
 }
 
 /// The newest preamble of a generation that has no gap, and whose newest segment is intact.
-pub(super) async fn intact_end(
-    repository: &Repository,
-    generation: &Generation,
-) -> Result<Preamble, SegmentError> {
+async fn intact_end(repository: &Repository, generation: &Generation) -> Result<Preamble, SegmentError> {
     let last = repository.newest_preamble(generation).await?.number;
     let previous = if last > 1 { Some(repository.preamble(generation, last - 1).await?) } else { None };
     Ok(repository.fetch(generation, last, previous.as_ref()).await?.preamble)
@@ -124,5 +141,4 @@ pub(super) fn needs_successor(newest: &Preamble, keep_for: Option<Duration>, now
     let age = Duration::from_millis(now_ms.saturating_sub(complete_ms));
     progress.later_weight > progress.first_weight.max(LATER_WEIGHT_MIN)
         || keep_for.is_some_and(|keep_for| age >= keep_for)
-        || newest.time_ms > now_ms + CLOCK_ERROR_MS_MAX
 }

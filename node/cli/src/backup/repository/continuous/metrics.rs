@@ -15,6 +15,17 @@ use tokio::task::JoinSet;
 
 const POINT_TIME: &str = "anser_backup_point_timestamp_seconds";
 const OMITTED: &str = "anser_backup_keyspaces_omitted";
+const COPY_TIME: &str = "anser_backup_copy_timestamp_seconds";
+const RETENTION_FAILING: &str = "anser_backup_retention_failing";
+
+/// The state of a writer besides its generation.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct WriterHealth {
+    /// The number of selected keyspaces that are not backed up.
+    pub omitted: usize,
+    /// `None` without `--keep-for`.
+    pub is_retention_failing: Option<bool>,
+}
 
 /// The destinations of the metrics.
 pub(super) struct BackupMetrics {
@@ -49,7 +60,8 @@ impl BackupMetrics {
 }
 
 /// The metrics of a generation, in Prometheus' text format.
-pub(super) fn render(url: &str, appender: &Appender, omitted: usize) -> String {
+pub(super) fn render(url: &str, appender: &Appender, health: WriterHealth) -> String {
+    let omitted = health.omitted;
     let url = url.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
     let labels = format!("repository=\"{url}\",part=\"{}\"", appender.stored.part);
     let series = |kind: SegmentKind| {
@@ -62,14 +74,28 @@ pub(super) fn render(url: &str, appender: &Appender, omitted: usize) -> String {
     let round = series(SegmentKind::Round);
     let exact =
         if appender.exact_keyspaces().is_empty() { String::new() } else { series(SegmentKind::Exact) };
-    format!(
+    let mut page = format!(
         "# HELP {POINT_TIME} When the newest stored restore point ended; 0 before the first.\n\
          # TYPE {POINT_TIME} gauge\n\
          {round}{exact}\
-         # HELP {OMITTED} Selected keyspaces that are not backed up, since they are absent or have no feed.\n\
+         # HELP {OMITTED} Selected keyspaces that are not backed up, as the writer's log explains.\n\
          # TYPE {OMITTED} gauge\n\
          {OMITTED}{{{labels}}} {omitted}\n"
-    )
+    );
+    let mut add_gauge = |name: &str, help: &str, value: f64| {
+        page.push_str(&format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{{labels}}} {value}\n"));
+    };
+    let copies = appender.stored.progress.keyspaces.iter().filter(|known| known.is_copied);
+    if let Some(time_ms) = copies.map(|known| known.saved_ms().unwrap_or(0)).min() {
+        let help =
+            "When the oldest copy of a keyspace without a feed ended; 0 while the generation lacks one.";
+        add_gauge(COPY_TIME, help, time_ms as f64 / 1000.0);
+    }
+    if let Some(is_failing) = health.is_retention_failing {
+        let help = "Whether the last attempt of --keep-for has failed.";
+        add_gauge(RETENTION_FAILING, help, f64::from(u8::from(is_failing)));
+    }
+    page
 }
 
 /// Whether a keyspace has a stored round but no exact point, although it can have one.

@@ -3,8 +3,9 @@
 //! Memory is bounded by one batch, one piece of a collection, and the segment.
 
 use super::appender::Appender;
+use super::costly::CostlyCollections;
 use crate::backup::format::SegmentItem;
-use crate::backup::repository::SegmentKind;
+use crate::backup::repository::{SegmentKind, SiteChange};
 use crate::bulk::full_scan::{ChangeEnd, ExactChange, ExactEnd, FullScanArgs, read_change, read_exact_point};
 use crate::bulk::saved::SavedKey;
 use crate::bulk::saved::SavedKeyspace;
@@ -12,18 +13,14 @@ use crate::failure::Failure;
 use crate::output::{self, progress};
 use anser_client::feed::FeedChange;
 use anser_client::scan::snapshot::Snapshot;
-use anser_client::{Client, Key, KeyspaceName};
-use std::collections::BTreeMap;
+use anser_client::{Client, KeyspaceName};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 /// The interval between the progress lines of a long round, where no bar can be drawn.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// A collection of this size causes a warning once this many later rounds have saved it.
-const COSTLY_BYTES: usize = 32 << 20;
+/// With `--follow`, a costly collection is named once this many rounds have saved it.
 const COSTLY_SAVES: u64 = 3;
-/// Most collections whose saves are counted.
-const COSTLY_KEYS_MAX: usize = 100;
 /// The first interval at which batches are stored. It is short, so that a writer that keeps being killed
 /// advances.
 const STORE_INTERVAL_FIRST: Duration = Duration::from_millis(500);
@@ -42,7 +39,8 @@ pub(super) enum RoundBudget {
 
 /// The result of reading a round.
 pub(super) struct RoundOutcome {
-    pub can_end: bool,
+    /// Whether the round waits for no further feed.
+    pub is_finished: bool,
     /// The failure of the first keyspace that was passed over.
     pub passed_over: Result<(), Failure>,
 }
@@ -60,11 +58,16 @@ pub(super) struct RoundReader<'a> {
     failures: u32,
     /// The snapshot that is being read. It is kept here so that it can be released after a signal.
     snapshot: Option<Snapshot>,
-    costly_saves: BTreeMap<(KeyspaceName, Key), u64>,
+    costly: CostlyCollections,
 }
 
 impl<'a> RoundReader<'a> {
-    pub fn new(client: &'a Client, args: &'a FullScanArgs, store_every: Duration) -> RoundReader<'a> {
+    pub fn new(
+        client: &'a Client,
+        args: &'a FullScanArgs,
+        store_every: Duration,
+        follows: bool,
+    ) -> RoundReader<'a> {
         RoundReader {
             client,
             args,
@@ -73,11 +76,11 @@ impl<'a> RoundReader<'a> {
             stored_at: Instant::now(),
             failures: 0,
             snapshot: None,
-            costly_saves: BTreeMap::new(),
+            costly: CostlyCollections::new(if follows { COSTLY_SAVES } else { 1 }),
         }
     }
 
-    /// Continues the open round, for at least one batch.
+    /// Continues the feeds of the open round, for at least one batch.
     pub async fn read_round(
         &mut self,
         appender: &mut Appender,
@@ -93,7 +96,7 @@ impl<'a> RoundReader<'a> {
         let keyspaces = appender.header.keyspaces.clone();
         for (index, keyspace) in keyspaces.iter().enumerate() {
             let known = appender.progress.keyspaces.get(index);
-            if known.is_some_and(|known| known.is_read) {
+            if known.is_some_and(|known| known.is_read || known.is_copied) {
                 continue;
             }
             let is_stalled =
@@ -122,12 +125,11 @@ impl<'a> RoundReader<'a> {
                 }
             }
         }
-        let read = appender.progress.keyspaces.iter().filter(|known| known.is_read).count();
-        let can_end = read > 0 && (!needs_all || read + failed == keyspaces.len());
-        if !can_end {
-            appender.store().await?;
+        for warning in self.costly.end_round() {
+            output::note(&warning);
         }
-        Ok(RoundOutcome { can_end, passed_over })
+        let unread = appender.progress.keyspaces.iter().filter(|known| !known.is_read && !known.is_copied);
+        Ok(RoundOutcome { is_finished: !needs_all || unread.count() == failed, passed_over })
     }
 
     async fn store_if_due(&mut self, appender: &mut Appender) -> Result<(), Failure> {
@@ -155,7 +157,15 @@ impl<'a> RoundReader<'a> {
         let started = Instant::now();
         let mut logged_at = started;
         let mut has_warned = false;
+        let mut is_first_batch = true;
         while let Some(batch) = feed.next().await.transpose()? {
+            // A feed changes its site only when it polls.
+            if std::mem::take(&mut is_first_batch) {
+                let site = batch.cursor.site().map(ToString::to_string);
+                if let Some(change) = appender.note_site(index, site.as_deref()) {
+                    warn_of_site(name, &change, site.as_deref());
+                }
+            }
             for change in batch.changes {
                 self.save(appender, index, keyspace, change).await?;
             }
@@ -193,14 +203,16 @@ impl<'a> RoundReader<'a> {
         let Some(entry) = entry else {
             return appender.add(index, SegmentItem::Deleted { position, key }).await;
         };
-        let mut bytes: usize = 0;
+        let mut bytes: u64 = 0;
+        let mut is_collection = false;
         let each = async |saved: SavedKey| {
-            bytes += saved.bytes();
+            bytes += saved.bytes() as u64;
+            is_collection |= !saved.collections.is_empty();
             appender.add(index, SegmentItem::Key { position: position.clone(), saved }).await
         };
         let end = read_change(self.client, self.args, keyspace, entry, each).await?;
-        if bytes >= COSTLY_BYTES && appender.progress.first_round.is_some() {
-            self.count_costly_save(&keyspace.name, &key);
+        if appender.progress.keyspaces.get(index).is_some_and(|known| known.round.is_some()) {
+            self.costly.add(&keyspace.name, &key, bytes, is_collection);
         }
         match end {
             ChangeEnd::Whole => {}
@@ -209,21 +221,6 @@ impl<'a> RoundReader<'a> {
             ChangeEnd::LostPage => appender.summary.lost.add(&keyspace.name, key),
         }
         Ok(())
-    }
-
-    fn count_costly_save(&mut self, keyspace: &KeyspaceName, key: &Key) {
-        if self.costly_saves.len() > COSTLY_KEYS_MAX {
-            self.costly_saves.pop_last();
-        }
-        let saves = self.costly_saves.entry((keyspace.clone(), key.clone())).or_default();
-        *saves += 1;
-        if *saves == COSTLY_SAVES {
-            output::note(&format!(
-                "warning: the large collection {keyspace}/{} is saved whole in every round that changes it; \
-                 split it, or raise --every",
-                output::key(key)
-            ));
-        }
     }
 
     /// Adds an exact point of the keyspaces with these indexes to the newest round. The inner error is the
@@ -247,12 +244,13 @@ impl<'a> RoundReader<'a> {
     ) -> Result<Result<(), Failure>, Failure> {
         let keyspaces = indexes.iter().filter_map(|index| appender.header.keyspaces.get(*index));
         let names: Vec<KeyspaceName> = keyspaces.map(|keyspace| keyspace.name.clone()).collect();
-        let start = appender.begin_exact();
+        let start = appender.begin_exact()?;
         let snapshot: &Snapshot = match self.client.snapshot(&names, self.args.timeout).await {
             Ok(snapshot) => self.snapshot.insert(snapshot),
             Err(error) => return Ok(Err(error.into())),
         };
-        let ended_ms = appender.time_ms();
+        appender.clock.sample(self.client).await;
+        let ended_ms = appender.clock.next_ms()?;
         for (index, name) in indexes.iter().copied().zip(&names) {
             let cursor = appender.cursor(index)?.ok_or_else(|| Failure::bug("a round has left no cursor"))?;
             let each = async |change: ExactChange| {
@@ -283,4 +281,18 @@ impl<'a> RoundReader<'a> {
             snapshot.release().await;
         }
     }
+}
+
+fn warn_of_site(keyspace: &KeyspaceName, change: &SiteChange, site: Option<&str>) {
+    let describe = |site: Option<&str>| match site {
+        Some(name) => format!("data centre {}", name.escape_debug()),
+        None => "all data centres".to_owned(),
+    };
+    output::note(&format!(
+        "warning: keyspace {keyspace} is now read in {} instead of {}, so new points can lack writes that \
+         earlier ones have; `anser restore --before {}` selects the last of those",
+        describe(site),
+        describe(change.from.as_deref()),
+        output::utc_ms(change.before_ms)
+    ));
 }

@@ -1,23 +1,26 @@
 //! The keyspaces and access rules that a round saves. They are read again before each round.
+//!
+//! Invariant (I-386): a selected keyspace that exists is either in the header, or recorded as omitted.
 
 use super::RepositoryCommand;
 use crate::backup::access;
 use crate::backup::format::BackupHeader;
-use crate::backup::repository::Progress;
+use crate::backup::repository::{Progress, RepositoryScope, SiteChange};
 use crate::bulk::preflight::no_keyspace;
 use crate::bulk::saved::SavedKeyspace;
 use crate::definition::KeyspaceSpec;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use crate::ring_error::explain;
-use anser_client::Client;
 use anser_client::access::AccessList;
+use anser_client::{Client, KeyspaceName};
 use anser_model::KeyspaceId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The subject of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct BackupScope {
+    pub kind: RepositoryScope,
     /// The header of its segments, without a time.
     pub header: BackupHeader,
     /// The IDs of the header's keyspaces, ascending.
@@ -26,33 +29,41 @@ pub(super) struct BackupScope {
     pub existing: Vec<KeyspaceId>,
     /// The selected keyspaces without a feed.
     pub feedless: Vec<(KeyspaceId, SavedKeyspace)>,
-    /// The time of each saved keyspace's newest round, in any generation.
-    pub saved_ms: BTreeMap<KeyspaceId, u64>,
-    /// For each selected keyspace that is left out, the reason.
-    pub omitted: Vec<Failure>,
+    /// Those of them that the writer has no grant for.
+    pub denied: BTreeSet<KeyspaceId>,
+    /// The selected names that no keyspace has.
+    pub absent: Vec<KeyspaceName>,
+    /// The keyspaces that have a round in any generation.
+    pub saved: BTreeMap<KeyspaceId, SavedHistory>,
     /// Why the access rules are left out.
     pub access_omitted: Option<Failure>,
 }
 
+/// What a new generation inherits of a saved keyspace.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SavedHistory {
+    /// The time of its newest round.
+    pub saved_ms: u64,
+    /// Whether it has been read from a feed. It then fails without one, so that no one overlooks the loss.
+    pub is_followed: bool,
+    /// The replicas that its feed read last: `Some(None)` for those of all data centres.
+    pub site: Option<Option<String>>,
+    pub site_change: Option<SiteChange>,
+}
+
 impl BackupScope {
+    /// The scope with only the keyspaces that have a feed. [`Self::keep_saved`] adds the others.
     pub async fn fetch(command: &RepositoryCommand<'_>, client: &Client) -> Result<BackupScope, Failure> {
         let mut keyspaces = KeyspaceSpec::all_in(&explain(client, client.newest_ring().await).await?);
         let existing = keyspaces.iter().map(|known| known.keyspace.id).collect();
         let named = &command.keyspaces;
         keyspaces.retain(|known| named.is_empty() || named.contains(&known.keyspace.name));
         keyspaces.sort_by_key(|known| known.keyspace.id);
-        let unknown = named.iter().filter(|name| keyspaces.iter().all(|known| known.keyspace.name != **name));
-        let mut omitted: Vec<Failure> = unknown.map(no_keyspace).collect();
-        omitted.extend(keyspaces.iter().filter(|known| known.feed.is_none()).map(no_feed));
+        let mut absent = named.clone();
+        absent.retain(|name| keyspaces.iter().all(|known| known.keyspace.name != *name));
         let feedless = keyspaces.iter().filter(|known| known.feed.is_none());
         let feedless = feedless.map(|known| (known.keyspace.id, SavedKeyspace::from(known))).collect();
         keyspaces.retain(|known| known.feed.is_some());
-        if keyspaces.is_empty() {
-            let reason = omitted.pop().unwrap_or_else(|| Failure::usage("there is no keyspace to back up"));
-            // A service can be installed before its keyspaces, and waits for them.
-            let kind = if command.args.follow { FailureKind::Unavailable } else { reason.kind };
-            return Err(Failure { kind, ..reason });
-        }
         let (access, access_omitted) = match access::fetch(&command.client).await {
             Ok(access) => (access, None),
             Err(failure) if matches!(failure.kind, FailureKind::Usage | FailureKind::NotAllowed) => {
@@ -70,30 +81,38 @@ impl BackupScope {
             access,
             base: None,
         };
-        let ids = keyspaces.iter().map(|known| known.keyspace.id).collect();
         Ok(BackupScope {
+            kind: RepositoryScope::Feeds,
             header,
-            ids,
+            ids: keyspaces.iter().map(|known| known.keyspace.id).collect(),
             existing,
             feedless,
-            saved_ms: BTreeMap::new(),
-            omitted,
+            denied: BTreeSet::new(),
+            absent,
+            saved: BTreeMap::new(),
             access_omitted,
         })
     }
 
-    /// Notes the keyspaces that a generation has saved, and selects the saved ones that have lost their feed.
-    /// Their reads fail, so their points stay and age.
+    /// Notes the keyspaces that a generation has saved, and selects those without a feed that the repository
+    /// holds. The reads of one that has lost its feed fail, so its points stay and age.
     pub fn keep_saved(&mut self, progress: &Progress) {
         for known in &progress.keyspaces {
-            if let Some(time_ms) = known.saved_ms() {
-                let newest_ms = self.saved_ms.entry(known.id).or_default();
-                *newest_ms = time_ms.max(*newest_ms);
+            let Some(saved_ms) = known.saved_ms() else { continue };
+            let history = self.saved.entry(known.id).or_default();
+            history.is_followed |= !known.is_copied;
+            if saved_ms >= history.saved_ms {
+                history.saved_ms = saved_ms;
+                history.site_change.clone_from(&known.site_change);
+                if known.cursor.is_some() {
+                    history.site = Some(known.site());
+                }
             }
         }
-        self.saved_ms.retain(|id, _| self.existing.contains(id));
+        self.saved.retain(|id, _| self.existing.contains(id));
         for (id, keyspace) in &self.feedless {
-            if self.saved_ms.contains_key(id)
+            let is_new_copy = self.kind == RepositoryScope::All && !self.denied.contains(id);
+            if (is_new_copy || self.saved.contains_key(id))
                 && let Err(index) = self.ids.binary_search(id)
             {
                 self.ids.insert(index, *id);
@@ -102,17 +121,75 @@ impl BackupScope {
         }
     }
 
+    /// Whether a keyspace of the header is copied whole.
+    pub fn is_copied(&self, id: KeyspaceId) -> bool {
+        self.kind == RepositoryScope::All && self.is_feedless(id) && !self.is_followed(id)
+    }
+
+    fn is_feedless(&self, id: KeyspaceId) -> bool {
+        self.feedless.iter().any(|(other, _)| *other == id)
+    }
+
+    fn is_followed(&self, id: KeyspaceId) -> bool {
+        self.saved.get(&id).is_some_and(|history| history.is_followed)
+    }
+
+    /// Leaves out a keyspace that the writer may not copy.
+    pub fn deny(&mut self, id: KeyspaceId) {
+        self.denied.insert(id);
+        if let Ok(index) = self.ids.binary_search(&id) {
+            self.ids.remove(index);
+            self.header.keyspaces.remove(index);
+        }
+    }
+
+    /// The selected keyspaces that exist, but are not in the header.
+    pub fn omitted(&self) -> Vec<(KeyspaceId, KeyspaceName)> {
+        let omitted = self.feedless.iter().filter(|(id, _)| !self.ids.contains(id));
+        omitted.map(|(id, keyspace)| (*id, keyspace.name.clone())).collect()
+    }
+
+    /// For each selected keyspace that is not backed up, the reason.
+    pub fn omissions(&self) -> Vec<Failure> {
+        let mut reasons: Vec<Failure> = self.absent.iter().map(no_keyspace).collect();
+        for (id, SavedKeyspace { name, .. }) in &self.feedless {
+            if !self.ids.contains(id) && self.denied.contains(id) {
+                let line = format!("this certificate may not read keyspace {name}; give it a read grant");
+                reasons.push(Failure::new(FailureKind::NotAllowed, line));
+            } else if !self.is_copied(*id) {
+                reasons.push(Failure::usage(format!("keyspace {name} has no feed; {}", feed_advice(name))));
+            }
+        }
+        reasons
+    }
+
+    /// Fails if a round could save nothing, or if copies would be all that is left of a backup of feeds.
+    pub fn check_not_empty(&self) -> Result<(), Failure> {
+        let has_feeds = self.ids.iter().any(|id| !self.is_feedless(*id));
+        let has_copies = self.ids.iter().any(|id| self.is_copied(*id));
+        let had_feeds = self.saved.values().any(|history| history.is_followed);
+        if has_feeds || (has_copies && !had_feeds) {
+            return Ok(());
+        }
+        let reason = self.omissions().pop().or_else(|| {
+            let name = &self.header.keyspaces.last()?.name;
+            let line = "the repository follows feeds, but no selected keyspace has one";
+            Some(Failure::usage(line).and(feed_advice(name)))
+        });
+        Err(reason.unwrap_or_else(|| Failure::usage("there is no keyspace to back up")))
+    }
+
     /// Whether a saved keyspace still exists, but is no longer selected.
     pub fn deselects(&self, progress: &Progress) -> bool {
-        progress.saved_ids().iter().any(|id| {
-            self.existing.contains(id) && !self.ids.contains(id) && self.feedless.iter().all(|it| it.0 != *id)
-        })
+        let is_selected = |id: &KeyspaceId| self.ids.contains(id) || self.is_feedless(*id);
+        progress.saved_ids().iter().any(|id| self.existing.contains(id) && !is_selected(id))
     }
 
     /// Warns of the omissions that `earlier` did not have.
     pub fn warn(&self, earlier: Option<&BackupScope>) {
-        for reason in &self.omitted {
-            if earlier.is_none_or(|earlier| !earlier.omitted.contains(reason)) {
+        let known = earlier.map(BackupScope::omissions).unwrap_or_default();
+        for reason in self.omissions() {
+            if !known.contains(&reason) {
                 output::note(&format!("warning: not backed up: {reason}"));
             }
         }
@@ -124,9 +201,7 @@ impl BackupScope {
     }
 }
 
-fn no_feed(known: &KeyspaceSpec) -> Failure {
-    let name = &known.keyspace.name;
-    Failure::usage(format!(
-        "keyspace {name} has no feed; turn it on with `anser keyspace alter {name} --feed 24h`"
-    ))
+/// How to give a keyspace a feed.
+pub(super) fn feed_advice(name: &KeyspaceName) -> String {
+    format!("turn it on with `anser keyspace alter {name} --feed 24h`")
 }

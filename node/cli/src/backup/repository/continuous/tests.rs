@@ -1,15 +1,20 @@
 //! Tests of a repository's writer, on a directory and without a cluster.
 
+mod copies;
 mod failing_keyspaces;
+mod reports;
+mod wrong_clocks;
 
 use super::appender::Appender;
+use super::clock::WriterClock;
 use super::expiry::Expiry;
 use super::generations::{needs_successor, resume};
+use super::metrics::WriterHealth;
 use super::scope::BackupScope;
 use super::*;
 use crate::backup::format::SegmentItem;
 use crate::backup::format::fuzzing::segment_header;
-use crate::backup::repository::{Preamble, Repository, SegmentKind};
+use crate::backup::repository::{Preamble, Repository, RepositoryScope, SegmentKind};
 use crate::bulk::saved::BackupPart;
 use crate::bulk::saved::{Piece, SavedKey};
 use crate::clock::now_ms;
@@ -22,7 +27,8 @@ use anser_model::types::operation::Collection;
 use anser_proto::feed::read::FeedPosition;
 use bytes::Bytes;
 use clap::Parser;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use tempfile::TempDir;
 
 const CLUSTER: &str = "0f";
@@ -32,12 +38,14 @@ const BANK: usize = 1;
 fn scope() -> BackupScope {
     let ids = vec![KeyspaceId(1), KeyspaceId(2)];
     BackupScope {
+        kind: RepositoryScope::Feeds,
         header: segment_header(),
         existing: ids.clone(),
         ids,
         feedless: Vec::new(),
-        saved_ms: BTreeMap::new(),
-        omitted: Vec::new(),
+        denied: BTreeSet::new(),
+        absent: Vec::new(),
+        saved: BTreeMap::new(),
         access_omitted: None,
     }
 }
@@ -50,10 +58,16 @@ fn empty() -> (TempDir, Repository) {
 
 /// A writer that has just started, within a round.
 async fn start(repository: &Repository) -> Appender {
-    let stored = resume(repository, CLUSTER, false).await.unwrap().current;
-    let mut appender = Appender::new(repository, &[], stored, &scope());
+    let resumption = resume(repository, CLUSTER, false).await.unwrap();
+    let clock = Rc::new(WriterClock::new(now_ms(), resumption.newest_ms));
+    let mut appender = Appender::new(repository, &[], &clock, resumption.current, &scope());
     appender.begin_round(&scope()).await.unwrap();
     appender
+}
+
+/// A time after all stored ones. Those can be slightly ahead, since each is later than the previous one.
+fn soon_ms() -> u64 {
+    now_ms() + 1000
 }
 
 /// One of the two pieces of a list.
@@ -86,7 +100,7 @@ async fn add_round(appender: &mut Appender, scope: &BackupScope, keyspaces: &[us
 
 /// The generations that the shortest retention leaves.
 async fn retained(repository: &Repository) -> Vec<u64> {
-    Expiry::new(repository.clone(), Duration::ZERO).run(Duration::MAX).await.unwrap();
+    Expiry::new(repository.clone(), Duration::ZERO).run(soon_ms(), Duration::MAX).await.unwrap();
     repository.generations().await.unwrap()
 }
 
@@ -97,7 +111,7 @@ async fn complete(appender: &mut Appender, time_ms: u64) {
 }
 
 async fn add_exact(appender: &mut Appender, time_ms: u64) {
-    let start = appender.begin_exact();
+    let start = appender.begin_exact().unwrap();
     appender.end_exact(&[BANK], start, time_ms).await.unwrap();
 }
 
@@ -116,6 +130,7 @@ async fn unfinished_batch_is_neither_covered_by_a_cursor_nor_continued() {
     // The read fails instead, and the batch is read again.
     appender.begin_round(&scope()).await.unwrap();
     add_batch(&mut appender, "second").await;
+    appender.end_batch(BANK, "end".to_owned(), true);
     appender.end_round(false).await.unwrap();
     let generation = repository.generation(1).await.unwrap();
     let mut shapes = Vec::new();
@@ -135,7 +150,7 @@ async fn abandoned_exact_point_and_idle_round_store_nothing() {
         appender.begin_round(&scope()).await.unwrap();
         appender.end_round(false).await.unwrap();
     }
-    appender.begin_exact();
+    appender.begin_exact().unwrap();
     appender.add(BANK, SegmentItem::BatchEnd).await.unwrap();
     appender.recover().await.unwrap();
     assert_eq!(appender.stored.number, 1);
@@ -156,7 +171,9 @@ async fn recreated_keyspace_is_stored_without_its_old_cursor() {
 async fn point_is_measured_only_once_its_upload_has_succeeded() {
     let (directory, repository) = empty();
     let mut appender = start(&repository).await;
-    let has_no_point = |appender: &Appender| metrics::render("r", appender, 0).contains("\"round\"} 0\n");
+    let has_no_point = |appender: &Appender| {
+        metrics::render("r", appender, WriterHealth::default()).contains("\"round\"} 0\n")
+    };
     let obstacle = directory.path().join("0000000001");
     std::fs::write(&obstacle, "").unwrap();
     appender.end_round(true).await.unwrap_err();
@@ -196,7 +213,11 @@ async fn writer_must_match_the_cluster_the_parts_and_the_encryption() {
 async fn generation_stays_until_an_intact_successor_is_old_enough() {
     let (_directory, repository) = empty();
     let expire = async |keep_for_s: u64| {
-        Expiry::new(repository.clone(), Duration::from_secs(keep_for_s)).run(Duration::MAX).await.unwrap();
+        let later_ms = now_ms() + 3_600_000;
+        Expiry::new(repository.clone(), Duration::from_secs(keep_for_s))
+            .run(later_ms, Duration::MAX)
+            .await
+            .unwrap();
         repository.generations().await.unwrap()
     };
     let mut first = start(&repository).await;
@@ -213,7 +234,7 @@ async fn generation_stays_until_an_intact_successor_is_old_enough() {
     repository.delete(2, 1).await.unwrap();
     assert_eq!(expire(0).await, [1, 2]);
     let mut third = start(&repository).await;
-    complete(&mut third, now_ms() - 3_600_000).await;
+    complete(&mut third, now_ms()).await;
     assert_eq!(expire(7200).await, [1, 2, 3]);
     assert_eq!(expire(1800).await, [3]);
 }
@@ -292,13 +313,13 @@ async fn only_the_stored_cursor_is_rounded_down() {
 }
 
 #[test]
-fn weight_age_or_a_wrong_clock_starts_a_generation() {
+fn weight_or_age_starts_a_generation() {
     for (first_mib, later_mib, now_s, expected) in [
         (1u64, 60u64, 100u64, false),
         (1, 70, 100, true),
         (80, 70, 100, false),
         (1, 1, 110, true),
-        (1, 1, 30, true),
+        (1, 1, 30, false),
     ] {
         let mut newest = Preamble { time_ms: 100_000, ..Preamble::origin(String::new(), BackupPart::ALL, 1) };
         newest.progress.complete_ms = Some(100_000);
@@ -314,7 +335,7 @@ fn weight_age_or_a_wrong_clock_starts_a_generation() {
 
 #[test]
 fn absent_old_or_future_point_exceeds_the_age() {
-    let check = |newest_ms| inspection::check_age(newest_ms, Duration::from_secs(600));
+    let check = |newest_ms| listing::check_age(newest_ms, Duration::from_secs(600));
     assert_eq!(check(Some(now_ms())), Ok(()));
     for newest_ms in [None, Some(now_ms() - 700_000), Some(now_ms() + 700_000)] {
         assert_eq!(check(newest_ms).unwrap_err().kind, FailureKind::Unavailable);
@@ -328,6 +349,8 @@ fn options_of_files_and_of_repositories_do_not_mix() {
         ("--repository r --follow --every 1s --keyspace a b", true),
         ("--repository r --verify --identity key", true),
         ("--repository r --list --max-age 5m", true),
+        ("--repository r --list --identity key", true),
+        ("--repository r --identity key", false),
         ("--json", false),
         ("file --recipient age1", false),
         ("file --recipient age1 --keep 2", false),
@@ -353,7 +376,7 @@ async fn last_copy_stays_until_its_keyspace_is_dropped() {
     }
     let mut expiry = Expiry::new(repository.clone(), Duration::ZERO);
     expiry.existing = scope().existing;
-    expiry.run(Duration::MAX).await.unwrap();
+    expiry.run(soon_ms(), Duration::MAX).await.unwrap();
     assert_eq!(repository.generations().await.unwrap(), [1, 3]);
     assert_eq!(retained(&repository).await, [3]);
 }
@@ -406,10 +429,12 @@ async fn recent_round_of_a_keyspace_replaces_none_of_its_older_points() {
     let mut successor = appender.successor(&scope());
     successor.progress.complete_ms = Some(0);
     complete(&mut successor, 0).await;
+    // The period starts between the two generations.
+    let now_ms = appender.stored.time_ms + 3_600_000;
     for (existing, remaining) in [(scope().existing, 2), (Vec::new(), 1)] {
         let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(3600));
         expiry.existing = existing;
-        expiry.run(Duration::MAX).await.unwrap();
+        expiry.run(now_ms, Duration::MAX).await.unwrap();
         assert_eq!(repository.generations().await.unwrap().len(), remaining);
     }
 }
@@ -428,6 +453,6 @@ async fn damaged_preamble_hides_no_later_generation_from_retention() {
     std::fs::write(directory.path().join("0000000002/0000000004"), "damaged").unwrap();
     let mut expiry = Expiry::new(repository.clone(), Duration::ZERO);
     expiry.existing = scope().existing;
-    expiry.run(Duration::MAX).await.unwrap();
+    expiry.run(soon_ms(), Duration::MAX).await.unwrap();
     assert_eq!(repository.generations().await.unwrap(), [3]);
 }

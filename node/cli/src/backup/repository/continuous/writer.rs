@@ -3,26 +3,26 @@
 //! A new generation is written in turns with the current one, which gets its points until the new one is
 //! complete. A failed turn holds up neither the other generation nor retention.
 
-use super::appender::{Appender, StoredPoint};
+use super::RepositoryCommand;
+use super::appender::Appender;
+use super::clock::WriterClock;
+use super::copier::Copier;
 use super::expiry::Expiry;
 use super::generations::{self, Resumption};
-use super::metrics::{self, BackupMetrics};
+use super::metrics::BackupMetrics;
+use super::points::PointWriter;
+use super::retries::round_retry_pause;
 use super::rounds::{RoundBudget, RoundReader};
 use super::scope::BackupScope;
-use super::{RepositoryCommand, age_of};
-use crate::backup::repository::{Point, Progress, Repository, encrypt};
+use crate::backup::repository::{Repository, encrypt};
 use crate::bulk::full_scan::FullScan;
-use crate::clock::now_ms;
+use crate::bulk::preflight::no_keyspace;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::Client;
-use anser_model::backoff;
-use indicatif::HumanBytes;
-use serde_json::json;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// A round without changes is stored only if the newest point is this old.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// The bounds of the interval at which a long round stores its batches, and so of the work that a kill loses.
 const STORE_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const STORE_INTERVAL_MAX: Duration = Duration::from_secs(10);
@@ -32,14 +32,6 @@ const KEYSPACE_BUDGET_MIN: Duration = Duration::from_secs(10);
 const EXPIRY_BUDGET_MIN: Duration = Duration::from_secs(1);
 /// The interval at which the generations that are being written are listed, to find gaps.
 const LIST_INTERVAL: Duration = Duration::from_secs(600);
-/// The pauses after consecutive failures.
-const RETRY_FIRST_MS: u64 = 250;
-const RETRY_MAX_MS: u64 = 10_000;
-/// The attempts within a long `--every` while a failure lasts.
-const RETRIES_PER_INTERVAL: u32 = 4;
-/// Without `--follow`, most attempts at an exact point, at a first round, and at a round during which a
-/// keyspace is dropped.
-const ATTEMPTS_MAX: u32 = 3;
 /// The time for the last upload of a writer that stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -51,17 +43,6 @@ pub(super) struct RepositoryWriter<'a> {
     next: Option<Appender>,
     expiry: Option<Expiry>,
     listed_at: Instant,
-}
-
-/// Adds points to a generation, and reports them.
-struct PointWriter<'a> {
-    command: &'a RepositoryCommand<'a>,
-    client: &'a Client,
-    scope: BackupScope,
-    reader: RoundReader<'a>,
-    metrics: BackupMetrics,
-    /// The generation that the metrics describe.
-    measured: u64,
 }
 
 impl<'a> RepositoryWriter<'a> {
@@ -76,15 +57,26 @@ impl<'a> RepositoryWriter<'a> {
             encrypt(&[], &args.recipient).await?;
         }
         let mut scope = BackupScope::fetch(command, client).await?;
-        if !args.follow
-            && !command.keyspaces.is_empty()
-            && let Some(failure) = scope.omitted.first()
-        {
-            return Err(failure.clone());
+        if let Some(name) = scope.absent.first().filter(|_| !args.follow) {
+            return Err(no_keyspace(name));
         }
-        let repository = Repository::open_or_create(command.url)?.with_part(command.scan.part);
-        let Resumption { mut current, mut next } =
-            generations::resume(&repository, &scope.header.cluster_id, encrypts).await?;
+        let mut repository = Repository::open_or_create(command.url)?.with_part(command.scan.part);
+        if args.single_writer {
+            repository = repository.for_single_writer();
+        }
+        let resumption = generations::resume(&repository, &scope.header.cluster_id, encrypts).await?;
+        let Resumption { mut current, mut next, .. } = resumption;
+        let clock = Rc::new(WriterClock::new(client.cluster_time_ms(), resumption.newest_ms));
+        clock.sample(client).await;
+        clock.earliest_ms()?;
+        scope.kind = resumption.scope;
+        scope.keep_saved(&current.progress);
+        if current.progress.complete_ms.is_none() {
+            for progress in generations::recent_progress(&repository).await? {
+                scope.keep_saved(&progress);
+            }
+        }
+        check_selection(command, &scope)?;
         if !args.single_writer {
             repository.probe().await?;
         }
@@ -92,22 +84,29 @@ impl<'a> RepositoryWriter<'a> {
         while scope.deselects(&current.progress) {
             output::note("a saved keyspace is no longer selected, so a new generation starts");
             current = next.take().unwrap_or_else(|| current.next_origin());
+            scope.keep_saved(&current.progress);
         }
-        scope.keep_saved(&current.progress);
-        if current.progress.complete_ms.is_none() {
-            for progress in generations::recent_progress(&repository).await? {
-                scope.keep_saved(&progress);
+        let mut current = Appender::new(&repository, &args.recipient, &clock, current, &scope);
+        let mut next = next.map(|next| Appender::new(&repository, &args.recipient, &clock, next, &scope));
+        if encrypts {
+            for appender in std::iter::once(&mut current).chain(&mut next) {
+                find_clear_text(&repository, appender).await?;
             }
         }
-        let current = Appender::new(&repository, &args.recipient, current, &scope);
-        let next = next.map(|next| Appender::new(&repository, &args.recipient, next, &scope));
-        let metrics = BackupMetrics::start(command).await?;
-        metrics.publish(&metrics::render(command.url, &current, scope.omitted.len()))?;
         scope.warn(None);
-        let reader =
-            RoundReader::new(client, command.scan, args.every.clamp(STORE_INTERVAL_MIN, STORE_INTERVAL_MAX));
-        let points =
-            PointWriter { command, client, scope, reader, metrics, measured: current.stored.generation };
+        let store_every = args.every.clamp(STORE_INTERVAL_MIN, STORE_INTERVAL_MAX);
+        let mut points = PointWriter {
+            command,
+            client,
+            scope,
+            reader: RoundReader::new(client, command.scan, store_every, args.follow),
+            copier: Copier::new(client, command.scan, args.follow),
+            metrics: BackupMetrics::start(command).await?,
+            measured: current.stored.generation,
+            is_retention_failing: args.keep_for.map(|_| false),
+        };
+        points.copier.select(next.as_ref().unwrap_or(&current).stored.generation);
+        points.metrics.publish(&points.render(&current))?;
         let expiry = args.keep_for.map(|keep_for| Expiry::new(repository, keep_for));
         Ok(RepositoryWriter { points, current, next, expiry, listed_at: Instant::now() })
     }
@@ -127,6 +126,13 @@ impl<'a> RepositoryWriter<'a> {
             let turn = self.points.catch_up(next, RoundBudget::Total(Duration::MAX)).await;
             result = self.defer(result, turn)?;
         }
+        let copied = match &mut self.next {
+            Some(next) => self.points.finish_copies(next, RoundBudget::Total(Duration::MAX)).await,
+            None => {
+                self.points.finish_copies(&mut self.current, RoundBudget::PerKeyspace(Duration::MAX)).await
+            }
+        };
+        result = self.defer(result, copied)?;
         self.switch_generation();
         let expired = self.expire(Duration::MAX).await;
         self.defer(result, expired)?
@@ -166,8 +172,28 @@ impl<'a> RepositoryWriter<'a> {
                     round_retry_pause(failures, self.points.command.args.every)
                 }
             };
-            tokio::time::sleep(pause).await;
+            if let Err(failure) = self.copy_during(pause).await {
+                if self.is_displaced() {
+                    return Err(failure);
+                }
+                output::note(&format!("warning: {failure}; trying again"));
+                tokio::time::sleep(round_retry_pause(failures.max(1), self.points.command.args.every)).await;
+            }
         }
+    }
+
+    /// Spends the pause between two rounds on copies, or else sleeps. A finished copy ends the pause.
+    async fn copy_during(&mut self, pause: Duration) -> Result<(), Failure> {
+        let started = Instant::now();
+        let newest = self.next.as_mut().unwrap_or(&mut self.current);
+        while self.points.copier.has_work(newest) && started.elapsed() < pause {
+            self.points.copy(newest, pause.saturating_sub(started.elapsed())).await?;
+            if newest.progress.keyspaces.iter().any(|known| known.is_copied && known.is_read) {
+                return Ok(());
+            }
+        }
+        tokio::time::sleep(pause.saturating_sub(started.elapsed())).await;
+        Ok(())
     }
 
     /// Gives each generation its turn. Returns the time until the next round.
@@ -208,8 +234,11 @@ impl<'a> RepositoryWriter<'a> {
             self.points.measured = self.current.stored.generation;
             self.points.report(&mut self.current);
         }
+        self.points.copier.select(self.next.as_ref().unwrap_or(&self.current).stored.generation);
         if lists {
             self.listed_at = Instant::now();
+            // A grant may have been added.
+            self.points.scope.denied.clear();
         }
         Ok(())
     }
@@ -220,10 +249,11 @@ impl<'a> RepositoryWriter<'a> {
 
     /// Starts a generation if one is due, and tells it which keyspaces fail in the current one.
     fn prepare_next(&mut self, has_turn_failed: bool) {
-        let keep_for = self.points.command.args.keep_for;
-        if self.next.is_none() && generations::needs_successor(&self.current.stored, keep_for, now_ms()) {
+        if self.next.is_none() && self.needs_successor() {
+            self.points.scope.keep_saved(&self.current.progress);
             let next = self.current.successor(&self.points.scope);
             output::note(&format!("starting generation {} with a full copy", next.stored.generation));
+            self.points.copier.select(next.stored.generation);
             self.next = Some(next);
         }
         self.find_stalled();
@@ -233,6 +263,18 @@ impl<'a> RepositoryWriter<'a> {
                 next.withdraw_behind(&self.current.progress);
             }
         }
+    }
+
+    fn needs_successor(&self) -> bool {
+        let args = self.points.command.args;
+        // A copy that outlasts a generation would never end.
+        if args.follow && self.points.copier.is_running() {
+            return false;
+        }
+        let Ok(now_ms) = self.current.clock.earliest_ms() else { return false };
+        let stored = &self.current.stored;
+        generations::needs_successor(stored, args.keep_for, now_ms)
+            || (self.current.has_clear_text && stored.progress.complete_ms.is_some())
     }
 
     fn switch_generation(&mut self) {
@@ -246,10 +288,10 @@ impl<'a> RepositoryWriter<'a> {
     async fn expire(&mut self, budget: Duration) -> Result<(), Failure> {
         let Some(expiry) = &mut self.expiry else { return Ok(()) };
         expiry.existing.clone_from(&self.points.scope.existing);
-        expiry
-            .run(budget)
-            .await
-            .map_err(|failure| failure.at("the stored points are intact, but --keep-for failed"))
+        let result = expiry.run(self.current.clock.earliest_ms()?, budget).await;
+        self.points.is_retention_failing = Some(expiry.is_failing);
+        self.points.report(&mut self.current);
+        result.map_err(|failure| failure.at("the stored points are intact, but --keep-for failed"))
     }
 
     fn is_displaced(&self) -> bool {
@@ -270,192 +312,30 @@ impl<'a> RepositoryWriter<'a> {
     }
 }
 
-impl PointWriter<'_> {
-    /// Returns whether the set of keyspaces has changed.
-    async fn refresh_scope(&mut self, progress: &Progress) -> Result<bool, Failure> {
-        let mut scope = Box::pin(BackupScope::fetch(self.command, self.client)).await?;
-        if scope.header.cluster_id != self.scope.header.cluster_id {
-            return Err(Failure::usage(
-                "the profile now leads to another cluster; give that its own repository",
-            ));
-        }
-        scope.saved_ms.clone_from(&self.scope.saved_ms);
-        scope.keep_saved(progress);
-        scope.warn(Some(&self.scope));
-        let has_changed = scope.ids != self.scope.ids;
-        self.scope = scope;
-        Ok(has_changed)
+/// Fails if there is nothing to save, or if a single run cannot save a keyspace that the user has named.
+fn check_selection(command: &RepositoryCommand, scope: &BackupScope) -> Result<(), Failure> {
+    if command.args.follow {
+        // A service can be installed before its keyspaces, and waits for them.
+        return scope
+            .check_not_empty()
+            .map_err(|reason| Failure { kind: FailureKind::Unavailable, ..reason });
     }
-
-    async fn take_turn(&mut self, appender: &mut Appender, budget: RoundBudget) -> Result<(), Failure> {
-        if let Err(failure) = Box::pin(self.advance(appender, budget)).await? {
-            output::note(&format!("warning: no exact point: {failure}; trying again after the next round"));
-        }
-        Ok(())
-    }
-
-    /// Adds a point of each kind that starts after this call.
-    async fn catch_up(&mut self, appender: &mut Appender, budget: RoundBudget) -> Result<(), Failure> {
-        // A resumed round lacks the writes since its start, so another follows it.
-        let mut is_resumed = appender.progress.open_round.is_some()
-            || appender.progress.keyspaces.iter().any(|known| known.behind_since.is_some());
-        let mut failures = 0;
-        loop {
-            let advanced = Box::pin(self.advance(appender, budget)).await;
-            let failure = match advanced {
-                Err(failure) if appender.is_displaced => return Err(failure),
-                // The round may have ended without a failing keyspace.
-                _ if is_resumed && appender.progress.open_round.is_none() => {
-                    is_resumed = false;
-                    continue;
-                }
-                Ok(Ok(())) => return Ok(()),
-                Ok(Err(failure)) => Failure::new(FailureKind::Unavailable, failure)
-                    .at("a round is stored, but no exact point"),
-                Err(failure) => {
-                    let has_changed = self.refresh_scope(&appender.progress).await == Ok(true);
-                    // A first round passes over a keyspace only after repeated failures.
-                    if !has_changed && appender.progress.first_round.is_some() {
-                        return Err(failure);
-                    }
-                    failure
-                }
-            };
-            failures += 1;
-            if failures == ATTEMPTS_MAX {
-                return Err(failure);
-            }
-            tokio::time::sleep(retry_pause(failures)).await;
-        }
-    }
-
-    /// Continues a round for about `budget` at most. If it ends, adds an exact point if one is due. The inner
-    /// error is the reason why the cluster gave none.
-    async fn advance(
-        &mut self,
-        appender: &mut Appender,
-        budget: RoundBudget,
-    ) -> Result<Result<(), Failure>, Failure> {
-        appender.begin_round(&self.scope).await?;
-        // That may have repeated the upload of a point.
-        self.report(appender);
-        let outcome = self.reader.read_round(appender, budget).await?;
-        let exact = if outcome.can_end { self.store_points(appender).await? } else { Ok(()) };
-        outcome.passed_over.map(|()| exact)
-    }
-
-    /// Ends the round, and adds an exact point if one is due.
-    async fn store_points(&mut self, appender: &mut Appender) -> Result<Result<(), Failure>, Failure> {
-        let args = self.command.args;
-        let progress = &appender.progress;
-        let is_due = |newest: Option<Point>, interval: Duration| {
-            !args.follow || newest.is_none_or(|point| age_of(point.ended_ms) >= interval)
-        };
-        let mut due = appender.exact_keyspaces();
-        due.retain(|index| {
-            let known = progress.keyspaces.get(*index);
-            known.is_some_and(|known| known.is_read && is_due(known.exact, args.exact_every))
-        });
-        let is_exact_due = !due.is_empty();
-        let is_round_due = is_due(progress.newest_round, IDLE_INTERVAL);
-        appender.end_round(is_exact_due || is_round_due).await?;
-        self.report(appender);
-        if !is_exact_due {
-            return Ok(Ok(()));
-        }
-        let all = appender.snapshot_keyspaces();
-        let exact = self.reader.read_exact(appender, &all).await?;
-        self.report(appender);
-        match exact {
-            Err(failure) if all.len() > 1 => {
-                output::note(&format!("warning: no common snapshot: {failure}; taking one per keyspace"));
-                Box::pin(self.store_separately(appender, due)).await
-            }
-            exact => Ok(exact),
-        }
-    }
-
-    /// Gives each of these keyspaces an exact point of its own. No transaction spans keyspaces.
-    async fn store_separately(
-        &mut self,
-        appender: &mut Appender,
-        mut due: Vec<usize>,
-    ) -> Result<Result<(), Failure>, Failure> {
-        // Each failure takes seconds. With `--follow`, the next round comes first, and then another keyspace.
-        let first = appender.snapshot_failures.checked_rem(due.len()).unwrap_or(0);
-        due.rotate_left(first);
-        let mut result: Result<(), Failure> = Ok(());
-        for index in due {
-            let exact = self.reader.read_exact(appender, &[index]).await?;
-            self.report(appender);
-            result = result.and(exact);
-            if result.is_err() && self.command.args.follow {
-                appender.snapshot_failures += 1;
-                break;
-            }
-        }
-        Ok(result)
-    }
-
-    /// Updates the metrics, and prints the newly stored point.
-    fn report(&self, appender: &mut Appender) {
-        if appender.stored.generation == self.measured {
-            let page = metrics::render(self.command.url, appender, self.scope.omitted.len());
-            if let Err(failure) = self.metrics.publish(&page) {
-                output::note(&format!("warning: the metrics file is out of date: {failure}"));
-            }
-        }
-        let Some(stored) = appender.unreported.take() else { return };
-        // A full disk beneath the log must not cost the exact point that follows a round.
-        if let Err(failure) = self.print(stored) {
-            output::note(&format!("warning: a point is stored, but not reported: {failure}"));
-        }
-    }
-
-    fn print(&self, stored: StoredPoint) -> Result<(), Failure> {
-        let StoredPoint { kind, generation, point, changes, bytes } = stored;
-        if self.command.client.json {
-            return output::json(&json!({
-                "point": kind.name(),
-                "generation": generation,
-                "segment": point.last_segment,
-                "started_ms": point.started_ms,
-                "ended_ms": point.ended_ms,
-                "changes": changes,
-                "bytes": bytes,
-            }));
-        }
-        output::line(&format!(
-            "stored the {} point of {}: {changes} changes ({}), generation {generation}, segment {}",
-            kind.name(),
-            output::utc_ms(point.ended_ms),
-            HumanBytes(bytes),
-            point.last_segment
-        ))
+    match scope.omissions().into_iter().next() {
+        Some(reason) if !command.keyspaces.is_empty() => Err(reason),
+        _ => scope.check_not_empty(),
     }
 }
 
-/// The pause after this many consecutive failures.
-pub(super) fn retry_pause(failures: u32) -> Duration {
-    Duration::from_millis(backoff(RETRY_FIRST_MS, RETRY_MAX_MS, failures.saturating_sub(1)))
-}
-
-/// The pause after this many failed rounds. Each attempt also saves a round of the healthy keyspaces, which
-/// should be neither late nor much more frequent than `every`.
-fn round_retry_pause(failures: u32, every: Duration) -> Duration {
-    let share_ms = u64::try_from((every / RETRIES_PER_INTERVAL).as_millis()).unwrap_or(u64::MAX);
-    let pause_ms = backoff(RETRY_FIRST_MS, share_ms.max(RETRY_MAX_MS), failures.saturating_sub(1));
-    Duration::from_millis(pause_ms).min(every.max(retry_pause(1)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lasting_failures_follow_the_interval() {
-        let pause = |failures, every_s| round_retry_pause(failures, Duration::from_secs(every_s));
-        assert_eq!(pause(1, 3600), Duration::from_millis(250));
-        assert_eq!([1, 20, 3600].map(|every_s| pause(100, every_s).as_secs()), [1, 10, 900]);
+/// Marks a generation that began before `--recipient` was given, so that an encrypted one replaces it.
+async fn find_clear_text(repository: &Repository, appender: &mut Appender) -> Result<(), Failure> {
+    let number = appender.stored.generation;
+    let generation = repository.generation(number).await?;
+    appender.has_clear_text = generations::has_clear_text(repository, &generation).await?;
+    if appender.has_clear_text {
+        output::note(&format!(
+            "warning: generation {number} began without encryption, so an encrypted one will replace it; the \
+             clear text stays in the repository until --keep-for or you delete the older generations"
+        ));
     }
+    Ok(())
 }

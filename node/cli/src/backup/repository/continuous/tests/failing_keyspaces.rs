@@ -3,8 +3,9 @@
 use super::{BANK, add_exact, add_round, complete, empty, retained, scope, start};
 use crate::backup::repository::SegmentKind;
 use crate::backup::repository::continuous::generations::recent_progress;
+use crate::backup::repository::continuous::listing;
+use crate::backup::repository::continuous::metrics::{self, WriterHealth};
 use crate::backup::repository::continuous::scope::BackupScope;
-use crate::backup::repository::continuous::{inspection, metrics};
 use crate::bulk::saved::BackupPart;
 use crate::clock::now_ms;
 use crate::failure::FailureKind;
@@ -39,7 +40,7 @@ async fn keyspace_without_its_feed_ages_across_generations() {
         assert!(appender.stored.progress.complete_ms.is_some());
         assert_eq!(appender.stored.progress.covered_ms(SegmentKind::Round), Some(7));
         let url = directory.path().to_str().unwrap();
-        let listed = inspection::list(url, BackupPart::ALL, Some(EXACT_EVERY)).await;
+        let listed = listing::list(url, BackupPart::ALL, Some(EXACT_EVERY), &[]).await;
         assert_eq!(listed.unwrap_err().kind, FailureKind::Unavailable);
     }
 }
@@ -121,10 +122,13 @@ async fn exact_point_covers_only_its_own_keyspaces() {
     let mut appender = start(&repository).await;
     add_round(&mut appender, &both, &[0, BANK]).await;
     for (index, is_complete) in [(BANK, false), (0, true)] {
-        let started = appender.begin_exact();
+        let started = appender.begin_exact().unwrap();
         appender.end_exact(&[index], started, 5000).await.unwrap();
         assert_eq!(appender.stored.progress.complete_ms.is_some(), is_complete);
-        assert_eq!(metrics::render("r", &appender, 0).contains("\"exact\"} 5\n"), is_complete);
+        assert_eq!(
+            metrics::render("r", &appender, WriterHealth::default()).contains("\"exact\"} 5\n"),
+            is_complete
+        );
     }
 }
 

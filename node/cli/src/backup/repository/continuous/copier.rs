@@ -1,0 +1,260 @@
+//! Copies the keyspaces without a feed into a generation, one at a time and in slices between the rounds.
+//!
+//! Invariant (I-387): a copy begins by resynchronizing every position, and becomes a point only once it has
+//! ended. A linearizable keyspace is read from a snapshot, unless the writer saves only a part.
+//! Deliberately absent: resuming. A scan cannot tell what has changed meanwhile, so an interrupted copy
+//! restarts.
+
+use super::appender::Appender;
+use super::scope::feed_advice;
+use crate::backup::format::SegmentItem;
+use crate::bulk::full_scan::{FullScan, FullScanArgs, Omissions, SnapshotChoice, Snapshots};
+use crate::bulk::saved::{BackupPart, SavedKey, SavedKeyspace};
+use crate::failure::Failure;
+use crate::output;
+use crate::ring_error::explain;
+use anser_client::Client;
+use anser_model::{KeyspaceId, PartitionId, backoff};
+use anser_proto::feed::read::FeedPosition;
+use futures_util::future::LocalBoxFuture;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// The time that copies get within a round, so that small keyspaces need no round of their own.
+pub(super) const SLICE: Duration = Duration::from_secs(1);
+/// Most keys or pieces that wait for the appender.
+const QUEUED_ITEMS_MAX: usize = 4;
+/// With `--follow`, the pauses after consecutive failures of a keyspace.
+const RETRY_FIRST_MS: u64 = 10_000;
+const RETRY_MAX_MS: u64 = 3_600_000;
+
+/// The copies of one writer. They go only into its newest generation.
+pub(super) struct Copier<'a> {
+    client: &'a Client,
+    args: &'a FullScanArgs,
+    /// With `--follow`, a keyspace is copied once per generation, and otherwise once per run.
+    follows: bool,
+    pub generation: u64,
+    running: Option<RunningCopy<'a>>,
+    /// The keyspaces whose copies have ended in this generation, well or not.
+    attempts: BTreeMap<KeyspaceId, CopyAttempt>,
+}
+
+struct CopyAttempt {
+    result: Result<(), Failure>,
+    failures: u32,
+    retry_at: Instant,
+}
+
+/// A scan, which advances only while its next item is awaited.
+struct RunningCopy<'a> {
+    id: KeyspaceId,
+    scan: LocalBoxFuture<'a, Result<Omissions, Failure>>,
+    /// The result of the scan. Its last items may still be queued.
+    outcome: Option<Result<Omissions, Failure>>,
+    items: mpsc::Receiver<SegmentItem>,
+}
+
+enum CopyStep {
+    Item(SegmentItem),
+    End(Result<Omissions, Failure>),
+}
+
+impl<'a> Copier<'a> {
+    pub fn new(client: &'a Client, args: &'a FullScanArgs, follows: bool) -> Copier<'a> {
+        Copier { client, args, follows, generation: 0, running: None, attempts: BTreeMap::new() }
+    }
+
+    /// Directs the copies to this generation. An unfinished copy into another is abandoned.
+    pub fn select(&mut self, generation: u64) {
+        if self.generation != generation {
+            *self = Copier { generation, ..Copier::new(self.client, self.args, self.follows) };
+        }
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether [`Self::advance`] would copy anything.
+    pub fn has_work(&self, appender: &Appender) -> bool {
+        appender.stored.generation == self.generation && (self.is_running() || self.due(appender).is_some())
+    }
+
+    /// The keyspaces whose last copies have failed.
+    pub fn failures(&self) -> impl Iterator<Item = (KeyspaceId, &Failure)> {
+        self.attempts.iter().filter_map(|(id, attempt)| Some((*id, attempt.result.as_ref().err()?)))
+    }
+
+    /// Makes a failed copy due again.
+    pub fn forget(&mut self, id: KeyspaceId) {
+        self.attempts.remove(&id);
+    }
+
+    /// The index of the next keyspace to copy.
+    fn due(&self, appender: &Appender) -> Option<usize> {
+        appender.progress.keyspaces.iter().position(|known| {
+            let attempt = self.attempts.get(&known.id);
+            let is_unfinished = !known.is_read && (known.round.is_none() || known.behind_since.is_some());
+            let is_due = if self.follows {
+                is_unfinished && attempt.is_none_or(|attempt| attempt.retry_at <= Instant::now())
+            } else {
+                attempt.is_none()
+            };
+            known.is_copied && is_due
+        })
+    }
+
+    /// Copies for about `budget` at most. After the first [`SLICE`], it also returns when a copy ends, which
+    /// then needs a round. The error is one of the repository or the clock; see [`Self::failures`].
+    pub async fn advance(&mut self, appender: &mut Appender, budget: Duration) -> Result<(), Failure> {
+        let started = Instant::now();
+        while self.has_work(appender) {
+            appender.prepare_batch().await?;
+            // After an error, an item may be lost, so the copy is not put back.
+            let Some(mut copy) = self.take_copy(appender).await? else { continue };
+            let Some(index) = appender.index_of_copy(copy.id) else { continue };
+            let left = budget.saturating_sub(started.elapsed());
+            let Some(outcome) = copy.append_to(appender, index, left).await? else {
+                self.running = Some(copy);
+                break;
+            };
+            self.on_end(appender, index, copy.id, outcome);
+            // A failed scan may have ended within a collection.
+            appender.prepare_batch().await?;
+            if started.elapsed() >= budget.min(SLICE) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// The running copy, or else a new one.
+    async fn take_copy(&mut self, appender: &mut Appender) -> Result<Option<RunningCopy<'a>>, Failure> {
+        if let Some(copy) = self.running.take() {
+            return Ok(Some(copy));
+        }
+        let Some(index) = self.due(appender) else { return Ok(None) };
+        let (id, keyspace) = appender.begin_copy(index)?;
+        let end = FeedPosition::after_hash(PartitionId(u16::MAX), 0);
+        appender.add(index, SegmentItem::Resync { from: FeedPosition::default(), to: end }).await?;
+        appender.end_copy_batch(index);
+        let (sender, items) = mpsc::channel(QUEUED_ITEMS_MAX);
+        let scan = Box::pin(scan(self.client, self.args, id, keyspace, sender));
+        Ok(Some(RunningCopy { id, scan, outcome: None, items }))
+    }
+
+    fn on_end(
+        &mut self,
+        appender: &mut Appender,
+        index: usize,
+        id: KeyspaceId,
+        outcome: Result<Omissions, Failure>,
+    ) {
+        let mut failures = 0;
+        let mut retry_at = Instant::now();
+        match &outcome {
+            Ok(omissions) => {
+                omissions.warn();
+                appender.end_copy(index, omissions);
+                if let Some(keyspace) = appender.header.keyspaces.get(index) {
+                    self.advise(keyspace);
+                }
+            }
+            Err(_) => {
+                failures = self.attempts.get(&id).map_or(0, |attempt| attempt.failures);
+                retry_at += Duration::from_millis(backoff(RETRY_FIRST_MS, RETRY_MAX_MS, failures));
+                failures = failures.saturating_add(1);
+            }
+        }
+        if let Err(failure) = &outcome
+            && self.follows
+        {
+            output::note(&format!("warning: not copied: {failure}; trying again later"));
+        }
+        self.attempts.insert(id, CopyAttempt { result: outcome.map(drop), failures, retry_at });
+    }
+
+    fn advise(&self, SavedKeyspace { name, .. }: &SavedKeyspace) {
+        let rate = if self.follows { "only once per generation" } else { "in every run" };
+        output::note(&format!(
+            "warning: keyspace {name} has no feed, so it is copied whole, and {rate}; {}",
+            feed_advice(name)
+        ));
+    }
+}
+
+impl RunningCopy<'_> {
+    /// Adds items as one batch, for about `budget` at most. Returns the outcome once the scan has ended.
+    async fn append_to(
+        &mut self,
+        appender: &mut Appender,
+        index: usize,
+        budget: Duration,
+    ) -> Result<Option<Result<Omissions, Failure>>, Failure> {
+        let started = Instant::now();
+        // The pieces of a collection must be in one batch.
+        let mut is_in_collection = false;
+        while is_in_collection || started.elapsed() < budget {
+            let left =
+                if is_in_collection { Duration::MAX } else { budget.saturating_sub(started.elapsed()) };
+            match tokio::time::timeout(left, self.next()).await {
+                Ok(CopyStep::Item(item)) => {
+                    is_in_collection = matches!(&item, SegmentItem::Key { saved, .. }
+                        if saved.piece.is_some_and(|piece| !piece.is_last));
+                    appender.add(index, item).await?;
+                }
+                Ok(CopyStep::End(outcome)) => {
+                    if !is_in_collection {
+                        appender.end_copy_batch(index);
+                    }
+                    return Ok(Some(outcome));
+                }
+                Err(_elapsed) => break,
+            }
+        }
+        appender.end_copy_batch(index);
+        Ok(None)
+    }
+
+    /// Cancel-safe.
+    async fn next(&mut self) -> CopyStep {
+        if self.outcome.is_none() {
+            tokio::select! {
+                biased;
+                Some(item) = self.items.recv() => return CopyStep::Item(item),
+                outcome = &mut self.scan => self.outcome = Some(outcome),
+            }
+        }
+        match self.items.try_recv() {
+            Ok(item) => CopyStep::Item(item),
+            Err(_) => CopyStep::End(
+                self.outcome.take().unwrap_or_else(|| Err(Failure::bug("a copy has no outcome"))),
+            ),
+        }
+    }
+}
+
+/// Sends every key of a keyspace, with the position that its feed would give it.
+async fn scan(
+    client: &Client,
+    args: &FullScanArgs,
+    id: KeyspaceId,
+    keyspace: SavedKeyspace,
+    items: mpsc::Sender<SegmentItem>,
+) -> Result<Omissions, Failure> {
+    let ring = explain(client, client.newest_ring().await).await?;
+    let choice = if args.part == BackupPart::ALL { SnapshotChoice::Only } else { SnapshotChoice::Off };
+    let mut snapshots = Snapshots::new(choice);
+    snapshots.select(std::slice::from_ref(&keyspace), true);
+    // Like a round, it waits for no hints.
+    let mut scan = FullScan::prepare(client, args, &[]).await;
+    scan.shows_progress = false;
+    let send = async |saved: SavedKey| {
+        let position = ring.feed_position(id, &saved.key);
+        items.send(SegmentItem::Key { position, saved }).await.map_err(Failure::bug)
+    };
+    scan.read(&keyspace, &mut snapshots, send).await?;
+    Ok(scan.omissions)
+}
