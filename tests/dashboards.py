@@ -147,9 +147,9 @@ def free_port(count: int = 1) -> int:
 
 @contextmanager
 def backup_writer(anser: Path, profile: str, folder: Path) -> Iterator[str]:
-    """Runs the writer of a repository with both kinds of points. Yields the address of its metrics."""
+    """Runs the writer of a repository with every kind of point. Yields the address of its metrics."""
     create = ("keyspace", "create", "bank", "--mode=linearizable", "--feed=1h")
-    backup = ("backup", f"--repository={folder / 'repository'}", "--keyspace=bank")
+    backup = ("backup", f"--repository={folder / 'repository'}", "--keep-for=1d")
     for words in (create, backup):
         command = (str(anser), *words, f"--profile={profile}")
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)

@@ -134,6 +134,44 @@ tests:
         exp_alerts:
           - exp_labels: {severity: ticket, repository: "s3://b/shop"}
             exp_annotations:
-              summary: "s3://b/shop omits keyspaces that have no change feed"
-              what_to_do: "The writer's log names them. Run `anser keyspace alter NAME --feed 24h`, or list the other keyspaces in its --keyspace. See deploy/docs/backup.md#alerts."
+              summary: "s3://b/shop omits selected keyspaces"
+              what_to_do: "The writer's log names them. Give each a feed with `anser keyspace alter NAME --feed 24h`, and the writer a read grant, or list the other keyspaces in its --keyspace. See deploy/docs/backup.md#alerts."
       - {eval_time: 21m, alertname: AnserKeyspacesNotBackedUp}
+
+  - name: a copy has six hours, and an old one does not alert
+    interval: 1m
+    input_series:
+      - {series: 'anser_backup_copy_timestamp_seconds{job="anser-backup", repository="s3://b/shop", part="1/1"}', values: '0x370 22200x600'}
+    alert_rule_test:
+      - {eval_time: 5h, alertname: AnserKeyspaceCopyUnfinished}
+      - eval_time: 365m
+        alertname: AnserKeyspaceCopyUnfinished
+        exp_alerts:
+          - exp_labels: {severity: ticket, repository: "s3://b/shop", part: 1/1}
+            exp_annotations:
+              summary: "s3://b/shop has not finished copying a keyspace without a change feed"
+              what_to_do: "Read the writer's log. An interrupted copy restarts, so give a large keyspace a feed with `anser keyspace alter NAME --feed 24h`. See deploy/docs/backup.md#alerts."
+      - {eval_time: 16h, alertname: AnserKeyspaceCopyUnfinished}
+
+  - name: a retention that keeps failing alerts, also across a restart
+    interval: 1m
+    input_series:
+      - {series: 'anser_backup_retention_failing{job="anser-backup", repository="s3://b/shop", part="1/1"}', values: '1x100 0x5 1x100 0x100'}
+    alert_rule_test:
+      - {eval_time: 2h, alertname: AnserBackupRetentionFailing}
+      - eval_time: 200m
+        alertname: AnserBackupRetentionFailing
+        exp_alerts:
+          - exp_labels: {severity: ticket, repository: "s3://b/shop", part: 1/1}
+            exp_annotations:
+              summary: "--keep-for cannot delete old generations of s3://b/shop, so it keeps growing"
+              what_to_do: "The writer's log has the error. Check that its credentials may list and delete objects. See deploy/docs/backup.md#alerts."
+      - {eval_time: 280m, alertname: AnserBackupRetentionFailing}
+
+  - name: one failed deletion does not alert
+    interval: 1m
+    input_series:
+      - {series: 'anser_backup_retention_failing{job="anser-backup", repository="s3://b/shop", part="1/1"}', values: '1x10 0x200'}
+    alert_rule_test:
+      - {eval_time: 1h, alertname: AnserBackupRetentionFailing}
+      - {eval_time: 190m, alertname: AnserBackupRetentionFailing}

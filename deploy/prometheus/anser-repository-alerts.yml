@@ -43,8 +43,28 @@ groups:
         for: 15m
         labels: {severity: ticket}
         annotations:
-          summary: "{{ $labels.repository }} omits keyspaces that have no change feed"
-          what_to_do: "The writer's log names them. Run `anser keyspace alter NAME --feed 24h`, or list the other keyspaces in its --keyspace. See deploy/docs/backup.md#alerts."
+          summary: "{{ $labels.repository }} omits selected keyspaces"
+          what_to_do: "The writer's log names them. Give each a feed with `anser keyspace alter NAME --feed 24h`, and the writer a read grant, or list the other keyspaces in its --keyspace. See deploy/docs/backup.md#alerts."
+
+      # The series is 0 from the start of each generation until it has copied every keyspace without a feed.
+      - alert: AnserKeyspaceCopyUnfinished
+        expr: >-
+          max by (repository, part) (max_over_time(anser_backup_copy_timestamp_seconds{job="anser-backup"}[10m])) == 0
+        for: 6h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.repository }} has not finished copying a keyspace without a change feed"
+          what_to_do: "Read the writer's log. An interrupted copy restarts, so give a large keyspace a feed with `anser keyspace alter NAME --feed 24h`. See deploy/docs/backup.md#alerts."
+
+      # The range bridges restarts, and the runs of a job, each of which starts at 0.
+      - alert: AnserBackupRetentionFailing
+        expr: >-
+          max by (repository, part) (max_over_time(anser_backup_retention_failing{job="anser-backup"}[1h])) > 0
+        for: 3h
+        labels: {severity: ticket}
+        annotations:
+          summary: "--keep-for cannot delete old generations of {{ $labels.repository }}, so it keeps growing"
+          what_to_do: "The writer's log has the error. Check that its credentials may list and delete objects. See deploy/docs/backup.md#alerts."
 
       # The second case covers a writer without a target: its pod or its metrics file does not exist.
       - alert: AnserBackupWriterNotScraped
