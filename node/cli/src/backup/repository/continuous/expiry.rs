@@ -146,9 +146,7 @@ impl Expiry {
             && last.number == generation.segments.len() as u64
             && !self.damaged.contains(&generation.number);
         if state.is_intact && rule.was_complete(&last.progress) {
-            // The verification reports damage. A failure here would hide the later generations.
-            let (_damage, at_start) = self.repository.bisect(generation, rule.start_ms).await?;
-            state.at_start = at_start.map(|preamble| preamble.progress).unwrap_or_default();
+            state.at_start = self.repository.progress_at(generation, rule.start_ms).await?;
         }
         Ok(GenerationState { last_ms: last.time_ms, last: last.progress, ..state })
     }
