@@ -1,5 +1,6 @@
 //! Repeats the requests of a long command through an outage, and says that it waits.
 
+use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_model::backoff;
 use std::fmt;
@@ -20,6 +21,11 @@ pub(crate) struct Patience {
     service: &'static str,
     limit: Duration,
     printed_at: Mutex<Option<Instant>>,
+}
+
+/// Whether a request has failed because too little of the cluster answers.
+pub(crate) fn is_outage(failure: &Failure) -> bool {
+    matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Unreachable)
 }
 
 impl Patience {

@@ -11,19 +11,18 @@ use super::source::OpenedBackup;
 use crate::backup::format::BackupSummary;
 use crate::bulk::saved::SavedKeyspace;
 use crate::bulk::writer::{BulkJob, BulkKeyspace, JobOutcome, JobSource};
-use crate::failure::{Failure, FailureKind};
+use crate::failure::Failure;
 use crate::output::{self, progress};
-use crate::patience::Patience;
+use crate::patience::{Patience, is_outage};
 use anser_client::scan::Cursor;
-use anser_client::{Error, Key, KeyspaceHandle, KeyspaceName};
+use anser_client::{Key, KeyspaceHandle, KeyspaceName};
 use indicatif::ProgressBar;
 use spool::{KeySpool, SpooledKey, SpooledKeys};
+use std::cell::RefCell;
 use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The keys of one scan. An outage repeats at most these.
-const PAGE_KEYS: u64 = 4096;
 /// Most bytes of an answer that are read.
 const ANSWER_BYTES_MAX: u64 = 64;
 
@@ -67,15 +66,14 @@ impl KeyLists {
     ) -> Result<(), Failure> {
         // The bar is cleared when it is dropped.
         let bar = progress::bar("listing", None, false);
+        let spool = RefCell::new(&mut self.spool);
+        let add = |key| {
+            bar.inc(1);
+            spool.borrow_mut().add(&SpooledKey { target, key, is_saved: false }).map_err(scratch_failure)
+        };
         let mut next = Some(Cursor::START);
         while let Some(cursor) = next {
-            let may_pass = |error: &Error| error.is_retryable() || error.is_unknown();
-            let page = patience.retry(may_pass, || KeyPage::read(keyspace, prefix, cursor)).await?;
-            bar.inc(page.keys.len() as u64);
-            for key in page.keys {
-                self.spool.add(&SpooledKey { target, key, is_saved: false }).map_err(scratch_failure)?;
-            }
-            next = page.next;
+            next = patience.retry(is_outage, || scan_from(keyspace, prefix, cursor, &add)).await?;
         }
         Ok(())
     }
@@ -98,22 +96,23 @@ impl KeyLists {
     }
 }
 
-struct KeyPage {
-    keys: Vec<Key>,
-    /// `None` at the end of the keyspace.
-    next: Option<Cursor>,
-}
-
-impl KeyPage {
-    async fn read(keyspace: &KeyspaceHandle, prefix: &[u8], cursor: Cursor) -> Result<KeyPage, Error> {
-        let scan = keyspace.scan().keys_only().all_reachable().prefix(prefix);
-        let mut scan = scan.after(cursor).limit(PAGE_KEYS);
-        let mut keys = Vec::new();
-        while let Some(entry) = scan.next().await {
-            keys.push(entry?.key);
+/// Passes keys to `add`, some of them perhaps again. Returns `None` at the end of the keyspace, and where to
+/// continue after an error that has followed some progress.
+async fn scan_from(
+    keyspace: &KeyspaceHandle,
+    prefix: &[u8],
+    cursor: Cursor,
+    add: impl Fn(Key) -> Result<(), Failure>,
+) -> Result<Option<Cursor>, Failure> {
+    let mut scan = keyspace.scan().keys_only().all_reachable().prefix(prefix).after(cursor);
+    while let Some(entry) = scan.next().await {
+        match entry {
+            Ok(entry) => add(entry.key)?,
+            Err(_) if scan.cursor() != cursor => return Ok(Some(scan.cursor())),
+            Err(error) => return Err(error.into()),
         }
-        Ok(KeyPage { keys, next: (!scan.is_complete()).then(|| scan.cursor()) })
     }
+    Ok(None)
 }
 
 impl JobSource for Deletions<'_> {
@@ -207,9 +206,7 @@ pub(super) async fn confirm() -> Result<(), Failure> {
     let answer = tokio::task::spawn_blocking(read).await.map_err(Failure::bug)?.unwrap_or_default();
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => {
-            Err(Failure::new(FailureKind::Usage, "not confirmed; nothing changed; --yes skips the question"))
-        }
+        _ => Err(Failure::usage("not confirmed; nothing changed; --yes skips the question")),
     }
 }
 

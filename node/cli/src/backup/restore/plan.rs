@@ -15,7 +15,7 @@ use crate::backup::contents::BackupContents;
 use crate::bulk::preflight;
 use crate::bulk::saved::SavedKeyspace;
 use crate::failure::{Failure, FailureKind};
-use crate::patience::Patience;
+use crate::patience::{Patience, is_outage};
 use crate::{output, parse};
 use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
 use std::path::PathBuf;
@@ -120,11 +120,8 @@ impl<'a> CheckedRestore<'a> {
     where
         F: Future<Output = Result<T, Failure>>,
     {
-        let may_pass = |failure: &Failure| {
-            matches!(failure.kind, FailureKind::Unavailable | FailureKind::Unknown | FailureKind::Unreachable)
-        };
         let limit = self.options.retry_for.min(self.started.elapsed());
-        Patience::new("the cluster", limit).retry(may_pass, step).await
+        Patience::new("the cluster", limit).retry(is_outage, step).await
     }
 
     fn demands(&self) -> Vec<Demand> {
