@@ -63,7 +63,10 @@ class Rig:
         self.directory = directory
         self.points = points
         self.log = directory / "writers.log"
-        self.operator = {"ANSER_PROFILE": str(cluster.directory / "operator.toml")}
+        self.operator = {
+            "ANSER_PROFILE": str(cluster.directory / "operator.toml"),
+            "XDG_STATE_HOME": str(directory),
+        }
         # For the names of keyspaces and repositories.
         self.numbers = itertools.count(16)
 

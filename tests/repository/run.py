@@ -17,7 +17,10 @@ import servers  # noqa: E402
 
 import bank  # noqa: E402
 import contents  # noqa: E402
+import copies  # noqa: E402
+import outages  # noqa: E402
 import refusals  # noqa: E402
+import undo  # noqa: E402
 from rig import Rig  # noqa: E402
 from stores import seaweedfs  # noqa: E402
 
@@ -35,7 +38,13 @@ CASES = {
         refusals.unreachable_bucket,
         refusals.late_feed,
         refusals.grants,
+        copies.single_runs,
+        copies.beside_feeds,
+        undo.deploy,
+        undo.parts,
+        undo.unfit_target,
         bank.kills,
+        outages.worst_day,
         contents.large_collections,
         contents.resume,
     )
@@ -62,7 +71,7 @@ def main() -> int:
     parser.epilog = "\n".join(f"{name}: {case.__doc__}" for name, case in CASES.items())
     parser.add_argument("cases", nargs="*", metavar="CASE", help="default: all")
     parser.add_argument("--weed", default="weed", help="the binary of SeaweedFS")
-    parser.add_argument("--points", type=int, default=30, help="the exact points that `kills` restores")
+    parser.add_argument("--points", type=int, default=30, help="the restores of `kills` and of `worst_day`")
     options = parser.parse_args()
     if unknown := set(options.cases) - set(CASES):
         parser.error(f"--help lists the cases, and has none of {sorted(unknown)}")
