@@ -6,6 +6,7 @@
 mod age;
 mod annex;
 pub(crate) mod continuous;
+mod defect;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 mod preamble;
@@ -21,8 +22,9 @@ use crate::failure::Failure;
 pub use age::{AgeIdentity, encrypt};
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
 use bytes::Bytes;
+pub use defect::Defect;
 use object_store::path::Path;
-pub use preamble::{Defect, Preamble};
+pub use preamble::Preamble;
 pub use progress::{
     GAP_MS_MIN, Gap, KeyspaceProgress, OmittedKeyspaces, Point, PointStart, Progress, RepositoryScope,
     SavedAccess, SegmentKind, SiteChange,

@@ -3,7 +3,7 @@
 //! Readers ignore the bytes after the last part that they know. Release 0.6.0 thus restores a repository with
 //! annexes, and a later release can append another part. A segment without an annex has the default values.
 
-use super::preamble::Defect;
+use super::defect::Defect;
 use super::progress::{Gap, OmittedKeyspaces, Progress, RepositoryScope, SiteChange};
 use anser_model::KeyspaceId;
 use serde::{Deserialize, Serialize};

@@ -11,6 +11,7 @@
 
 use super::age::{self, AgeIdentity};
 use super::annex;
+use super::defect::Defect;
 use super::progress::{OmittedKeyspaces, Progress, SegmentKind};
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
@@ -24,25 +25,6 @@ const VERSION: u8 = 1;
 const PREFIX_BYTES: usize = MAGIC.len() + 1 + 4;
 
 type Hash = [u8; blake3::OUT_LEN];
-
-/// Why a segment cannot be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Defect {
-    #[error("is missing")]
-    Missing,
-    #[error("is truncated")]
-    Truncated,
-    #[error("is corrupt")]
-    Corrupt,
-    #[error("is foreign: it was not written by `anser backup --repository`")]
-    NoSegment,
-    #[error("is foreign: it was written under another name")]
-    Misplaced,
-    #[error("does not follow the previous segment, so one of the two is foreign")]
-    Unlinked,
-    #[error("has format version {0}, and this release reads version {VERSION}")]
-    Version(u8),
-}
 
 /// The description of a segment, and the state of its generation after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,6 +1,7 @@
 //! The state of a generation after a segment: its points, and how far each keyspace has been read.
 //!
-//! postcard is positional, so the encoded fields never change. The skipped ones are in the [annex](super::annex).
+//! postcard is positional, so the encoded fields never change. The skipped ones are in the
+//! [annex](super::annex).
 
 use anser_client::feed::FeedCursor;
 use anser_model::KeyspaceId;
