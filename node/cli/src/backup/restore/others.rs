@@ -166,7 +166,7 @@ pub(super) fn require_complete(
             }
             given.push(source.header().part);
         }
-        // The part of a key depends on its cluster and its keyspace, so it is unknown for a key of the target.
+        // A key's part depends on its cluster and its keyspace, so it is unknown in the target.
         if !parts::are_whole(&given) {
             return Err(refusal("only some of its parts are given"));
         }

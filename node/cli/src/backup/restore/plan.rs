@@ -39,7 +39,7 @@ pub(super) struct RestoreOptions {
     /// Timeout per request
     #[arg(long, value_name = "DURATION", value_parser = parse::timeout, default_value = "30s")]
     pub timeout: Duration,
-    /// How long to repeat a request while the bucket or the cluster is unavailable, once the restore has begun
+    /// How long to repeat a request during an outage of the bucket or the cluster, once the restore has begun
     #[arg(long, value_name = "DURATION", value_parser = anser_node::duration::parse, default_value = "10m")]
     pub retry_for: Duration,
 }

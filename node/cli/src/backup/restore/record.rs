@@ -1,8 +1,8 @@
 //! The local record of how far a restore has come, which lets its repetition skip writes.
 //!
-//! Invariant (I-397): the record counts only acknowledged entries, and never skips a key by itself. A key that
-//! it counts is compared with the cluster, and written again if it differs. So a record may be lost, or be
-//! stale, and needs no sync.
+//! Invariant (I-397): the record counts only acknowledged entries, and never skips a key by itself. A key
+//! that it counts is compared with the cluster, and written again if it differs. So a record may be lost, or
+//! be stale, and needs no sync.
 
 use super::selection::KeySelection;
 use super::source::OpenedBackup;
