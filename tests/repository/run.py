@@ -41,6 +41,7 @@ CASES = {
         copies.single_runs,
         copies.beside_feeds,
         undo.deploy,
+        undo.drop,
         undo.parts,
         undo.unfit_target,
         bank.kills,

@@ -1,4 +1,4 @@
-"""Cases that undo a deploy in place, with --prefix, --dry-run and --delete-others."""
+"""Cases that undo a deploy or a drop in place."""
 
 import json
 
@@ -39,6 +39,29 @@ def deploy(rig: Rig) -> None:
         assert_equal(rig.contents(keyspace), orders | carts)
         assert json.loads(rig.run(f"{undo} --yes --json"))["deleted"] == 1
         assert_equal(rig.contents(keyspace), good)
+
+
+def drop(rig: Rig) -> None:
+    """A dropped keyspace gets its grants back, except those of names that were revoked since."""
+    repository = Repository(rig, rig.in_directory(), rig.create_keyspace())
+    keyspace = repository.keyspace
+    back_up = f"backup --repository {repository.store.url} --keyspace {rig.create_keyspace()}"
+    names = ("shop", "revoked-earlier", "revoked-later")
+    try:
+        for name in names:
+            rig.run(f"access grant {name} {keyspace} write")
+        rig.run(f"{back_up} {keyspace}")
+        restore = repository.line("restore", f"{before(now_ms())} --access --json")
+        rig.run(f"keyspace drop {keyspace} --yes")
+        rig.run("access revoke revoked-earlier")
+        rig.run(back_up)
+        rig.run("access revoke revoked-later")
+        assert json.loads(rig.run(restore))["access"]["restored"] == ["revoked-earlier", "shop"]
+        granted = [line for line in rig.run("access list").splitlines() if keyspace in line]
+        assert granted == [f"shop: {keyspace}=write"], granted
+    finally:
+        for name in names:
+            rig.run(f"access reset {name}")
 
 
 def parts(rig: Rig) -> None:

@@ -1,4 +1,4 @@
-//! Finds points and access rules with binary searches of the preambles.
+//! Finds the points and the access rules of a repository.
 //!
 //! A restore takes a [`Survey`] of the generations, and [`choose`]s among them.
 
@@ -82,36 +82,5 @@ impl Repository {
             }
         }
         Ok(None)
-    }
-
-    /// A preamble that has no round which ended after `before_ms`. It is the last such preamble, unless the
-    /// damage of the following segment is returned with it.
-    pub async fn bisect(
-        &self,
-        generation: &Generation,
-        before_ms: u64,
-    ) -> Result<(Option<SegmentError>, Option<Preamble>), Failure> {
-        let mut found = None;
-        // The damage of the segment `end`.
-        let mut damage = None;
-        let mut start = 1;
-        let mut end = generation.last() + 1;
-        while start < end {
-            let middle = start + (end - start) / 2;
-            match self.preamble(generation, middle).await {
-                Ok(preamble)
-                    if preamble.progress.newest_round.is_none_or(|point| point.ended_ms <= before_ms) =>
-                {
-                    found = Some(preamble);
-                    start = middle + 1;
-                }
-                Err(SegmentError::Unreadable(failure)) => return Err(failure),
-                later => {
-                    damage = later.err();
-                    end = middle;
-                }
-            }
-        }
-        Ok((damage, found))
     }
 }

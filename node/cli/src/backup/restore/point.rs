@@ -118,7 +118,7 @@ impl PointArgs {
         if self.generation.is_some() && parts.len() > 1 {
             return Err(Failure::usage("each part has its own generations; select one part with --part"));
         }
-        let options = selection::SelectionOptions {
+        let options = part::SelectionOptions {
             query: PointQuery { before_ms: self.before, generation: self.generation },
             per_key: self.per_key,
             keyspaces: request.keyspaces.to_vec(),
@@ -175,7 +175,8 @@ impl OpenedPoint {
         points
     }
 
-    /// A header for each selected keyspace, with the start of its own point.
+    /// A header for each selected keyspace, with the start of its own point. Copies are left out, since each
+    /// part makes its own at any time.
     pub fn dated_headers(&self) -> Vec<BackupHeader> {
         let dated = |keyspace: &KeyspacePoint| {
             let mut header = self.plan.header.clone();
@@ -184,7 +185,7 @@ impl OpenedPoint {
             header.keyspaces.shrink_to_fit();
             header
         };
-        self.plan.keyspaces.values().map(dated).collect()
+        self.plan.keyspaces.values().filter(|keyspace| !keyspace.is_copied).map(dated).collect()
     }
 
     pub fn rules(&self) -> SavedRules {
@@ -196,7 +197,8 @@ impl OpenedPoint {
         self.first_pass.findings.key_bounds.clone()
     }
 
-    /// Starts the second pass, which shows its completed share on `bar`. It can be repeated once it has ended.
+    /// Starts the second pass, which shows its completed share on `bar`. It can be repeated once it has
+    /// ended.
     pub fn read(&self, bar: &ProgressBar) -> Result<BackupBatches, Failure> {
         let first_pass = self.first_pass.rewound()?;
         let segments = SegmentQueue::repeating(Arc::clone(&self.plan), first_pass.findings.hashes.clone());

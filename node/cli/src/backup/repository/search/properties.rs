@@ -1,5 +1,5 @@
-//! Checks the choice of points, and retention, on seeded [histories](history) with wrong clocks, killed writers,
-//! failing keyspaces, damage and missing objects. The survey reads real segments from a directory.
+//! Checks the choice of points, and retention, on seeded [histories](history) with wrong clocks, killed
+//! writers, failing keyspaces, damage and missing objects. The survey reads real segments from a directory.
 
 mod history;
 

@@ -4,20 +4,34 @@
 
 use super::plan::{KeyspacePoint, RestorePlan};
 use super::rules::SegmentRules;
-use super::selection::SelectionOptions;
-use crate::backup::format::{BackupHeader, BadBackup, SegmentReader};
+use super::segments::header_of;
+use crate::backup::format::BackupHeader;
 use crate::backup::repository::search::{
     Choice, Damage, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint, Survey, choose,
 };
-use crate::backup::repository::{AgeIdentity, KeyspaceProgress, Progress, Repository, Segment, SegmentKind};
+use crate::backup::repository::{AgeIdentity, KeyspaceProgress, Progress, Repository, SegmentKind};
 use crate::backup::restore::access::SavedRules;
 use crate::bulk::saved::{BackupPart, SavedKeyspace};
 use crate::clock::now_ms;
 use crate::failure::Failure;
+use anser_client::KeyspaceName;
 use anser_client::access::AccessList;
 use anser_model::KeyspaceId;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::OnceLock;
+
+/// What the user wants to restore.
+pub(super) struct SelectionOptions {
+    pub query: PointQuery,
+    pub per_key: bool,
+    /// Empty for all.
+    pub keyspaces: Vec<KeyspaceName>,
+    pub identities: Vec<AgeIdentity>,
+    pub needs_access: bool,
+    pub overwrites: bool,
+    pub scratch: PathBuf,
+}
 
 /// The choice of points in one part.
 pub(super) struct PartSelection {
@@ -39,6 +53,12 @@ pub(super) struct SelectedKeyspace {
     pub has_round: bool,
     /// The point to which it is restored; `None` if it is left out.
     pub restored: Option<StoredPoint>,
+}
+
+impl SelectionOptions {
+    pub fn selects(&self, name: &KeyspaceName) -> bool {
+        self.keyspaces.is_empty() || self.keyspaces.contains(name)
+    }
 }
 
 impl PartSelection {
@@ -244,13 +264,4 @@ impl PartSelection {
         }
         Ok(rules)
     }
-}
-
-pub(super) async fn header_of(
-    segment: &Segment,
-    identities: &[AgeIdentity],
-) -> Result<BackupHeader, Failure> {
-    let body = segment.decrypt(identities).await?;
-    let at = |error: BadBackup| Failure::from(error).at(format_args!("segment {}", segment.name));
-    Ok(SegmentReader::open(std::io::Cursor::new(body)).map_err(at)?.header().clone())
 }

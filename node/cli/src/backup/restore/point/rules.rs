@@ -3,7 +3,7 @@
 //! They are the newest intact ones, so that an earlier point does not readmit a revoked name. Only a keyspace
 //! that has been dropped since takes its grants from the point.
 
-use super::part::header_of;
+use super::segments::header_of;
 use crate::backup::repository::{AgeIdentity, Generation, Progress, Repository, SegmentError};
 use crate::backup::restore::access::SavedRules;
 use crate::failure::Failure;
@@ -49,7 +49,7 @@ impl SegmentRules {
                         let names = header.keyspaces.into_iter().map(|saved| saved.name).collect();
                         return Ok(Some(SegmentRules { rules, names, progress: segment.preamble.progress }));
                     }
-                    // This segment's writer could not read the rules. It names the last segment that has them.
+                    // Its writer could not read the rules. It names the last segment that has them.
                     earlier => earlier.map_or(0, |access| access.segment),
                 },
                 Err(SegmentError::Unreadable(failure)) => return Err(failure),

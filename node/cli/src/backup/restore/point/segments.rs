@@ -5,8 +5,9 @@
 
 use super::meter::ShareMeter;
 use super::plan::RestorePlan;
+use crate::backup::format::{BackupHeader, BadBackup, SegmentReader};
 use crate::backup::repository::search::Damage;
-use crate::backup::repository::{Defect, Preamble, SEGMENT_BYTES, SegmentError};
+use crate::backup::repository::{AgeIdentity, Defect, Preamble, SEGMENT_BYTES, Segment, SegmentError};
 use crate::failure::Failure;
 use crate::output;
 use bytes::Bytes;
@@ -138,6 +139,15 @@ async fn fetch(plan: &RestorePlan, number: u64) -> Result<PlainSegment, SegmentE
     let body =
         if is_needed(&segment.preamble) { Some(segment.decrypt(&plan.identities).await?) } else { None };
     Ok(PlainSegment { preamble: segment.preamble, name: segment.name, body })
+}
+
+pub(super) async fn header_of(
+    segment: &Segment,
+    identities: &[AgeIdentity],
+) -> Result<BackupHeader, Failure> {
+    let body = segment.decrypt(identities).await?;
+    let at = |error: BadBackup| Failure::from(error).at(format_args!("segment {}", segment.name));
+    Ok(SegmentReader::open(std::io::Cursor::new(body)).map_err(at)?.header().clone())
 }
 
 #[cfg(test)]

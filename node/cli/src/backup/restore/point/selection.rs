@@ -3,31 +3,17 @@
 //! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, the restore
 //! ends with a failure. A time is advised only after the choice has been tried with it.
 
-use super::part::{PartSelection, SelectedKeyspace};
+use super::part::{PartSelection, SelectedKeyspace, SelectionOptions};
 use super::{OpenedPoint, VerifiedPoints, warnings};
+use crate::backup::repository::Repository;
 use crate::backup::repository::search::{Loss, NoChoice, PointQuery};
-use crate::backup::repository::{AgeIdentity, Repository};
 use crate::backup::restore::access::SavedRules;
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
 use crate::output;
-use anser_client::KeyspaceName;
 use anser_model::KeyspaceId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::Arc;
-
-/// What the user wants to restore.
-pub(super) struct SelectionOptions {
-    pub query: PointQuery,
-    pub per_key: bool,
-    /// Empty for all.
-    pub keyspaces: Vec<KeyspaceName>,
-    pub identities: Vec<AgeIdentity>,
-    pub needs_access: bool,
-    pub overwrites: bool,
-    pub scratch: PathBuf,
-}
 
 /// The points of a restore, before they are verified.
 pub struct PointSelection {
@@ -35,12 +21,6 @@ pub struct PointSelection {
     parts: Vec<PartSelection>,
     /// The access rules of each part.
     rules: Vec<SavedRules>,
-}
-
-impl SelectionOptions {
-    pub fn selects(&self, name: &KeyspaceName) -> bool {
-        self.keyspaces.is_empty() || self.keyspaces.contains(name)
-    }
 }
 
 impl PointSelection {

@@ -21,7 +21,8 @@ use anser_proto::feed::read::FeedPosition;
 use bytes::Bytes;
 use std::cmp::Reverse;
 
-/// A repository whose first keyspace, a linearizable one, gets the items. The time of each segment is its number.
+/// A repository whose first keyspace, a linearizable one, gets the items. The time of each segment is its
+/// number.
 struct History {
     directory: tempfile::TempDir,
     last: Preamble,

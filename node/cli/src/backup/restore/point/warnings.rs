@@ -1,7 +1,7 @@
 //! The warnings that precede a restore's first write. None of them changes its exit status.
 
-use super::part::{PartSelection, SelectedKeyspace, header_of};
-use super::selection::SelectionOptions;
+use super::part::{PartSelection, SelectedKeyspace, SelectionOptions};
+use super::segments::header_of;
 use crate::backup::repository::search::{Loss, last_point};
 use crate::backup::repository::{GAP_MS_MIN, SiteChange};
 use crate::bulk::saved::BackupPart;

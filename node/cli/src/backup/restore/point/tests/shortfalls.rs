@@ -1,7 +1,6 @@
 //! Restores from repositories that cannot give all that was asked for, and their warnings.
 
-use super::super::part::PartSelection;
-use super::super::selection::SelectionOptions;
+use super::super::part::{PartSelection, SelectionOptions};
 use super::*;
 use crate::backup::repository::{GAP_MS_MIN, SiteChange};
 use anser_client::access::Permission;
@@ -91,11 +90,20 @@ async fn unfinished_keyspace_blocks_no_other() {
 
 #[tokio::test]
 async fn segment_that_cannot_be_read_is_no_damage() {
-    let history = three_rounds();
+    let mut history = three_rounds();
     // This release cannot read a segment of version 2.
     let mut newer = b"\x89ANSERSG\x02\0\0\0\0".to_vec();
     newer.extend(*blake3::hash(&newer).as_bytes());
     std::fs::write(history.path(3), newer).unwrap();
+    assert!(history.select(Round, 9, false).await.map(drop).unwrap_err().line.contains("newer anser"));
+    // It is in the way only of the keyspaces that a complete successor lacks.
+    history.last = history.last.next_origin();
+    history.last.progress.complete_ms = Some(1);
+    history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
+    history.append(Round, vec![put("a", "4"), BatchEnd]);
+    assert_eq!(history.restore(Round, 9).await, "a=4");
+    history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(2)));
+    history.append(Round, vec![BatchEnd]);
     assert!(history.select(Round, 9, false).await.map(drop).unwrap_err().line.contains("newer anser"));
 }
 
