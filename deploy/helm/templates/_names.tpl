@@ -70,10 +70,14 @@ labels:
 {{- end }}
 {{- end }}
 
-{{/* Not empty if the release has a volume claim of an unlisted node. Always empty without an API server. */}}
-{{- define "anser.dropsNode" -}}
+{{/* Not empty if the release has a volume claim of an unlisted node, or if there is no API server to ask. */}}
+{{- define "anser.mayDropNode" -}}
+{{- $claims := lookup "v1" "PersistentVolumeClaim" .Release.Namespace "" }}
+{{- if not $claims -}}
+true
+{{- end }}
 {{- $nodes := include "anser.nodes" . | fromYamlArray }}
-{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
+{{- range $claims.items }}
 {{- $labels := .metadata.labels | default dict }}
 {{- $isOwn := and (hasKey $labels "anser/dc") (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) }}
 {{- if and $isOwn (not (has (trimPrefix "data-" .metadata.name) $nodes)) -}}
