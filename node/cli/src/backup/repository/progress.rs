@@ -144,6 +144,12 @@ impl SegmentKind {
     }
 }
 
+impl Gap {
+    pub fn length_ms(&self) -> u64 {
+        self.to_ms.saturating_sub(self.from_ms)
+    }
+}
+
 impl KeyspaceProgress {
     /// A keyspace of which nothing has been read.
     pub fn new(id: KeyspaceId) -> KeyspaceProgress {
@@ -199,8 +205,7 @@ impl Progress {
             self.gaps.push(Gap { from_ms: previous.ended_ms, to_ms: point.ended_ms });
         }
         if self.gaps.len() > GAPS_MAX {
-            let length_ms = |gap: &&Gap| gap.to_ms.saturating_sub(gap.from_ms);
-            let shortest = self.gaps.iter().min_by_key(length_ms).copied();
+            let shortest = self.gaps.iter().copied().min_by_key(Gap::length_ms);
             self.gaps.retain(|gap| Some(*gap) != shortest);
         }
         self.first_round.get_or_insert(point);

@@ -4,7 +4,7 @@
 //! complete by then. That one must have had the same kinds of points throughout the period, for each keyspace
 //! that exists or that it lists.
 
-use super::progress::Progress;
+use super::progress::{GAP_MS_MIN, Gap, Progress};
 use super::search::{CLOCK_STEP_MS_MAX, end_ms};
 use anser_model::KeyspaceId;
 
@@ -37,6 +37,28 @@ pub struct GenerationState {
 pub struct Expired {
     pub generation: u64,
     pub replacement: u64,
+}
+
+/// The start of the period of `keep_for_ms` that ends at `now_ms`. `ends` has the last progress of each
+/// generation, oldest first.
+///
+/// The longest gap that ends within the period does not count. It may be the jump of a clock that the writer
+/// and the nodes share, which no comparison shows.
+pub fn period_start_ms(ends: &[Progress], now_ms: u64, keep_for_ms: u64) -> u64 {
+    let mut gaps: Vec<Gap> = Vec::new();
+    let mut previous_ms: Option<u64> = None;
+    for progress in ends {
+        let Some((first, newest)) = progress.first_round.zip(progress.newest_round) else { continue };
+        gaps.extend(previous_ms.map(|from_ms| Gap { from_ms, to_ms: first.ended_ms }));
+        gaps.extend(&progress.gaps);
+        previous_ms = Some(newest.ended_ms);
+    }
+    gaps.extend(previous_ms.map(|from_ms| Gap { from_ms, to_ms: now_ms }));
+    let start_ms = now_ms.saturating_sub(keep_for_ms);
+    // A jump to a time that is still far ahead has been corrected.
+    gaps.retain(|gap| start_ms <= gap.to_ms && gap.to_ms <= now_ms.saturating_add(GAP_MS_MIN));
+    let longest_ms = gaps.iter().map(Gap::length_ms).max().filter(|length_ms| *length_ms > GAP_MS_MIN);
+    start_ms.saturating_sub(longest_ms.unwrap_or(0))
 }
 
 /// The next generation to delete. `generations` are sorted by their numbers.
@@ -104,6 +126,31 @@ mod tests {
         };
         let at_start = if time_ms <= START_MS { last.clone() } else { Progress::default() };
         GenerationState { number, last_ms: time_ms, last, at_start, is_intact: true }
+    }
+
+    #[test]
+    fn period_skips_its_longest_gap() {
+        const MINUTE_MS: u64 = 60_000;
+        // The minutes of each generation's rounds. The period is the hour before minute 1000.
+        let cases: [(&str, &[&[u64]], u64); 8] = [
+            ("no gap", &[&[985, 990, 1000]], 940),
+            ("regular job", &[&[920, 940, 960, 980, 1000]], 920),
+            ("jump", &[&[100, 980, 1000]], 60),
+            ("jump between generations", &[&[100], &[], &[1000]], 40),
+            ("jump since the last round", &[&[100]], 40),
+            ("jump before the period", &[&[100, 930, 960, 990]], 910),
+            ("overlapping generations", &[&[990, 999], &[995, 1000]], 940),
+            ("corrected jump", &[&[990, 5000], &[1000]], 940),
+        ];
+        for (name, generations, start) in cases {
+            let mut ends = vec![Progress::default(); generations.len()];
+            for (progress, minutes) in ends.iter_mut().zip(generations) {
+                for time_ms in minutes.iter().map(|minute| minute * MINUTE_MS) {
+                    progress.add_round(generation(1, time_ms).last.newest_round.unwrap());
+                }
+            }
+            assert_eq!(period_start_ms(&ends, 1000 * MINUTE_MS, 60 * MINUTE_MS), start * MINUTE_MS, "{name}");
+        }
     }
 
     #[test]

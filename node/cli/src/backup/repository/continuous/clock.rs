@@ -91,7 +91,8 @@ impl ClockReadings {
         } else if newest_ms > latest_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
             format!(
                 "the newest segment is dated {}, but the clocks of this machine and the nodes show {}; correct \
-                 the clocks or, if that segment's time is wrong, wait until then or use a new repository",
+                 the clocks or, if that segment's time is wrong, back up to a new directory or prefix, and keep \
+                 this repository for restores",
                 output::utc_ms(newest_ms),
                 output::utc_ms(latest_ms)
             )

@@ -4,8 +4,10 @@
 //! from the newest to the oldest, so an interrupted deletion leaves no gap.
 
 use super::clock::CLOCK_ERROR_MS_MAX;
-use crate::backup::repository::retention::{Expired, GenerationState, RetentionRule, choose_expired};
-use crate::backup::repository::{Generation, Preamble, Repository, SegmentError};
+use crate::backup::repository::retention::{
+    Expired, GenerationState, RetentionRule, choose_expired, period_start_ms,
+};
+use crate::backup::repository::{Generation, Preamble, Progress, Repository, SegmentError};
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;
@@ -106,9 +108,28 @@ impl Expiry {
     /// An expired generation, and the one that replaces it.
     async fn search(&self, now_ms: u64) -> Result<Option<(Generation, Generation)>, Failure> {
         let keep_for_ms = u64::try_from(self.keep_for.as_millis()).unwrap_or(u64::MAX);
+        // Gaps only lengthen the period, so most searches need not read every generation for them.
+        if self.search_before(now_ms.saturating_sub(keep_for_ms), now_ms).await?.is_none() {
+            return Ok(None);
+        }
+        let mut ends: Vec<Progress> = Vec::new();
+        for number in self.repository.generations().await? {
+            let generation = self.repository.generation(number).await?;
+            let last = self.repository.last_readable(&generation, drop).await?;
+            ends.extend(last.map(|last| Progress { keyspaces: Vec::new(), ..last.progress }));
+        }
+        self.search_before(period_start_ms(&ends, now_ms, keep_for_ms), now_ms).await
+    }
+
+    /// Like [`Self::search`], for a period that starts at `start_ms`.
+    async fn search_before(
+        &self,
+        start_ms: u64,
+        now_ms: u64,
+    ) -> Result<Option<(Generation, Generation)>, Failure> {
         let access = self.repository.find_access(drop).await?;
         let rule = RetentionRule {
-            start_ms: now_ms.saturating_sub(keep_for_ms),
+            start_ms,
             existing: &self.existing,
             access_generation: access.map(|(generation, _)| generation.number),
         };

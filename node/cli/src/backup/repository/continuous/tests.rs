@@ -213,7 +213,7 @@ async fn writer_must_match_the_cluster_the_parts_and_the_encryption() {
 async fn generation_stays_until_an_intact_successor_is_old_enough() {
     let (_directory, repository) = empty();
     let expire = async |keep_for_s: u64| {
-        let later_ms = now_ms() + 3_600_000;
+        let later_ms = now_ms() + 360_000;
         Expiry::new(repository.clone(), Duration::from_secs(keep_for_s))
             .run(later_ms, Duration::MAX)
             .await
@@ -235,8 +235,8 @@ async fn generation_stays_until_an_intact_successor_is_old_enough() {
     assert_eq!(expire(0).await, [1, 2]);
     let mut third = start(&repository).await;
     complete(&mut third, now_ms()).await;
-    assert_eq!(expire(7200).await, [1, 2, 3]);
-    assert_eq!(expire(1800).await, [3]);
+    assert_eq!(expire(720).await, [1, 2, 3]);
+    assert_eq!(expire(180).await, [3]);
 }
 
 #[tokio::test]
@@ -430,9 +430,9 @@ async fn recent_round_of_a_keyspace_replaces_none_of_its_older_points() {
     successor.progress.complete_ms = Some(0);
     complete(&mut successor, 0).await;
     // The period starts between the two generations.
-    let now_ms = appender.stored.time_ms + 3_600_000;
+    let now_ms = appender.stored.time_ms + 360_000;
     for (existing, remaining) in [(scope().existing, 2), (Vec::new(), 1)] {
-        let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(3600));
+        let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(360));
         expiry.existing = existing;
         expiry.run(now_ms, Duration::MAX).await.unwrap();
         assert_eq!(repository.generations().await.unwrap().len(), remaining);

@@ -48,3 +48,16 @@ async fn backdated_successor_erases_no_fresh_history() {
     expiry.run(now_ms(), Duration::MAX).await.unwrap();
     assert_eq!(repository.generations().await.unwrap(), [1, 2]);
 }
+
+#[tokio::test]
+async fn jump_of_a_shared_clock_ages_no_history() {
+    let (_directory, repository) = empty();
+    let mut first = start(&repository).await;
+    complete(&mut first, now_ms()).await;
+    complete(&mut first.successor(&scope()), now_ms()).await;
+    for (jump_ms, expected) in [(24 * HOUR_MS, vec![1, 2]), (HOUR_MS / 12, vec![2])] {
+        let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(60));
+        expiry.run(now_ms() + jump_ms, Duration::MAX).await.unwrap();
+        assert_eq!(repository.generations().await.unwrap(), expected);
+    }
+}
