@@ -5,7 +5,7 @@ import json
 from servers import wait_for
 
 from contents import random_values
-from rig import LINEARIZABLE, MODES, Repository, Rig, before, now_ms
+from rig import LINEARIZABLE, MODES, USAGE, Repository, Rig, assert_refused, before, now_ms
 
 # Enough for a copy that spans several rounds.
 LARGE_KEYS = 60_000
@@ -66,3 +66,35 @@ def beside_feeds(rig: Rig) -> None:
     everything.verify()
     for repository in (followed, large, small):
         repository.assert_current()
+
+
+def copied_parts(rig: Rig) -> None:
+    """The parts of a copy hold each key once, and the same parts of a later feed continue them."""
+    for options in [*MODES, "--grouped"]:
+        repository = Repository(rig, rig.in_directory(), create_feedless(rig, options))
+        keyspace = repository.keyspace
+        rig.load(keyspace, {f"{{{number}}}key": "value" for number in range(300)})
+        for prefix, feed in [("{1", "off"), ("{2", "off"), ("{3", "1h")]:
+            rig.run(f"del --prefix {keyspace}/{prefix} --yes")
+            rig.run(f"keyspace alter {keyspace} --feed {feed}")
+            for part in ("1/2", "2/2"):
+                repository.back_up(f"--part {part}")
+            repository.assert_current("--per-key")
+        repository.verify()
+
+
+def lost_feed(rig: Rig) -> None:
+    """The loss of a repository's only feed stops no copy."""
+    store = rig.in_directory()
+    followed = Repository(rig, store, rig.create_keyspace())
+    copied = Repository(rig, store, create_feedless(rig))
+    both = Repository(rig, store, f"{followed.keyspace},{copied.keyspace}")
+    for repository in (followed, copied):
+        rig.load(repository.keyspace, {"early": "value"})
+    both.back_up()
+    rig.run(f"keyspace alter {followed.keyspace} --feed off")
+    rig.load(copied.keyspace, {"late": "value"})
+    assert_refused(rig.attempt(both.line("backup")), [USAGE], followed.keyspace)
+    with both.writer("--follow --every 1s --keep-for 2s"):
+        wait_for("there is a new copy", lambda: "late" in copied.restore()[1])
+    followed.assert_current()

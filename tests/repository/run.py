@@ -40,6 +40,8 @@ CASES = {
         refusals.grants,
         copies.single_runs,
         copies.beside_feeds,
+        copies.copied_parts,
+        copies.lost_feed,
         undo.deploy,
         undo.drop,
         undo.parts,

@@ -1,7 +1,8 @@
 //! The part of a preamble that follows its first encoding, within the same hash.
 //!
 //! Readers ignore the bytes after the last part that they know. Release 0.6.0 thus restores a repository with
-//! annexes, and a later release can append another part. A segment without an annex has the default values.
+//! annexes, and a later release can append another part. A segment without an annex has the default values,
+//! except for its copied keyspaces.
 
 use super::defect::Defect;
 use super::progress::{Gap, OmittedKeyspaces, Progress, RepositoryScope, SiteChange};
@@ -47,7 +48,10 @@ pub(super) fn append(progress: &Progress, encoded: Vec<u8>) -> postcard::Result<
 /// Completes `progress` from the bytes that follow its preamble.
 pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect> {
     match bytes.first() {
-        None => return Ok(()),
+        None => {
+            recognize_copies(progress);
+            return Ok(());
+        }
         Some(&VERSION) => {}
         Some(&version) => return Err(Defect::Version(version)),
     }
@@ -64,4 +68,15 @@ pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect>
         known.site_change = annexed.site_change;
     }
     Ok(())
+}
+
+/// A writer of release 0.6.0 drops the annex, but keeps the keyspaces. Only a copy leaves a round without a
+/// cursor.
+fn recognize_copies(progress: &mut Progress) {
+    for known in &mut progress.keyspaces {
+        if known.round.is_some() && known.cursor.is_none() {
+            known.is_copied = true;
+            progress.scope = RepositoryScope::All;
+        }
+    }
 }

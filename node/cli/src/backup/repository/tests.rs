@@ -123,6 +123,18 @@ async fn annex_has_its_golden_bytes() {
 }
 
 #[test]
+fn copy_outlasts_a_writer_that_drops_the_annex() {
+    let followed = with_annex(&[]).unwrap();
+    assert_eq!(followed.progress.scope, RepositoryScope::Feeds);
+    let mut copied = followed;
+    copied.progress.keyspaces[0].cursor = None;
+    let segment = preamble::frame(&postcard::to_allocvec(&copied).unwrap());
+    let progress = Preamble::decode(&segment, segment.len() as u64).unwrap().progress;
+    assert_eq!(progress.scope, RepositoryScope::All);
+    assert!(progress.keyspaces[0].is_copied);
+}
+
+#[test]
 fn annex_can_be_extended_but_not_truncated() {
     let annex = golden("annex");
     assert_eq!(with_annex(&[&annex, b"later".as_slice()].concat()).unwrap().progress.gaps.len(), 1);

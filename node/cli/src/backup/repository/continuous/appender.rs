@@ -162,12 +162,17 @@ impl Appender {
         Ok(())
     }
 
-    /// Like [`Self::recover`], but leaves a segment open if its last batch is complete.
+    /// Like [`Self::recover`], but leaves a segment open if it has room and its last batch is complete.
     pub async fn prepare_batch(&mut self) -> Result<(), Failure> {
-        if self.is_in_batch || self.kind == SegmentKind::Exact || self.closed.is_some() {
+        if self.is_in_batch || self.kind == SegmentKind::Exact || self.closed.is_some() || self.is_full() {
             return self.recover().await;
         }
         Ok(())
+    }
+
+    /// Whether the next item needs another segment.
+    pub fn is_full(&self) -> bool {
+        self.open.as_ref().is_some_and(|open| open.body.len() >= self.segment_bytes)
     }
 
     /// Starts a round, or resumes the unfinished one.
@@ -202,7 +207,7 @@ impl Appender {
 
     /// Adds an item to a batch. First stores the segment, if that is full.
     pub async fn add(&mut self, keyspace: usize, item: SegmentItem) -> Result<(), Failure> {
-        if self.open.as_ref().is_some_and(|open| open.body.len() >= self.segment_bytes) {
+        if self.is_full() {
             Box::pin(self.store()).await?;
         }
         self.changes += u64::from(item.is_change());

@@ -2,8 +2,8 @@
 //!
 //! Invariant (I-387): a copy begins by resynchronizing every position, and becomes a point only once it has
 //! ended. A linearizable keyspace is read from a snapshot, unless the writer saves only a part.
-//! Deliberately absent: resuming. A scan cannot tell what has changed meanwhile, so an interrupted copy
-//! restarts.
+//! Deliberately absent: resuming a scan that has failed, or that another process began. A copy outlasts a
+//! failed upload, except within a collection.
 
 use super::appender::Appender;
 use super::scope::feed_advice;
@@ -48,13 +48,15 @@ struct CopyAttempt {
 }
 
 /// A scan, which advances only while its next item is awaited.
-struct RunningCopy<'a> {
+pub(super) struct RunningCopy<'a> {
     id: KeyspaceId,
-    scan: LocalBoxFuture<'a, Result<Omissions, Failure>>,
+    scan: CopyScan<'a>,
     /// The result of the scan. Its last items may still be queued.
     outcome: Option<Result<Omissions, Failure>>,
     items: mpsc::Receiver<SegmentItem>,
 }
+
+type CopyScan<'a> = LocalBoxFuture<'a, Result<Omissions, Failure>>;
 
 enum CopyStep {
     Item(SegmentItem),
@@ -73,13 +75,10 @@ impl<'a> Copier<'a> {
         }
     }
 
-    pub fn is_running(&self) -> bool {
-        self.running.is_some()
-    }
-
     /// Whether [`Self::advance`] would copy anything.
     pub fn has_work(&self, appender: &Appender) -> bool {
-        appender.stored.generation == self.generation && (self.is_running() || self.due(appender).is_some())
+        appender.stored.generation == self.generation
+            && (self.running.is_some() || self.due(appender).is_some())
     }
 
     /// The keyspaces whose last copies have failed.
@@ -111,6 +110,7 @@ impl<'a> Copier<'a> {
     pub async fn advance(&mut self, appender: &mut Appender, budget: Duration) -> Result<(), Failure> {
         let started = Instant::now();
         while self.has_work(appender) {
+            // This uploads a full segment while the copy is still in its place.
             appender.prepare_batch().await?;
             // After an error, an item may be lost, so the copy is not put back.
             let Some(mut copy) = self.take_copy(appender).await? else { continue };
@@ -118,6 +118,9 @@ impl<'a> Copier<'a> {
             let left = budget.saturating_sub(started.elapsed());
             let Some(outcome) = copy.append_to(appender, index, left).await? else {
                 self.running = Some(copy);
+                if started.elapsed() < budget {
+                    continue;
+                }
                 break;
             };
             self.on_end(appender, index, copy.id, outcome);
@@ -142,7 +145,7 @@ impl<'a> Copier<'a> {
         appender.end_copy_batch(index);
         let (sender, items) = mpsc::channel(QUEUED_ITEMS_MAX);
         let scan = Box::pin(scan(self.client, self.args, id, keyspace, sender));
-        Ok(Some(RunningCopy { id, scan, outcome: None, items }))
+        Ok(Some(RunningCopy::new(id, scan, items)))
     }
 
     fn on_end(
@@ -185,9 +188,14 @@ impl<'a> Copier<'a> {
     }
 }
 
-impl RunningCopy<'_> {
-    /// Adds items as one batch, for about `budget` at most. Returns the outcome once the scan has ended.
-    async fn append_to(
+impl<'a> RunningCopy<'a> {
+    pub fn new(id: KeyspaceId, scan: CopyScan<'a>, items: mpsc::Receiver<SegmentItem>) -> RunningCopy<'a> {
+        RunningCopy { id, scan, outcome: None, items }
+    }
+
+    /// Adds items as one batch, until about `budget` has passed or the segment is full. Returns the outcome
+    /// once the scan has ended.
+    pub async fn append_to(
         &mut self,
         appender: &mut Appender,
         index: usize,
@@ -196,7 +204,7 @@ impl RunningCopy<'_> {
         let started = Instant::now();
         // The pieces of a collection must be in one batch.
         let mut is_in_collection = false;
-        while is_in_collection || started.elapsed() < budget {
+        while is_in_collection || (started.elapsed() < budget && !appender.is_full()) {
             let left =
                 if is_in_collection { Duration::MAX } else { budget.saturating_sub(started.elapsed()) };
             match tokio::time::timeout(left, self.next()).await {

@@ -18,6 +18,8 @@ use std::time::Duration;
 
 /// A round without changes is stored only if the newest point is this old.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// Without `--follow`, a copy that takes longer lets the other keyspaces get points at this interval.
+const COPY_ROUND_INTERVAL: Duration = Duration::from_secs(60);
 /// Without `--follow`, most attempts at an exact point, at a first round, and at a round during which a
 /// keyspace is dropped.
 const ATTEMPTS_MAX: u32 = 3;
@@ -150,16 +152,16 @@ impl PointWriter<'_> {
         self.scope.check_not_empty()
     }
 
-    /// Completes the copies of a single run, and adds a round after each long one.
+    /// Completes the copies of a single run, and adds rounds during and after each long one.
     pub async fn finish_copies(
         &mut self,
         appender: &mut Appender,
         budget: RoundBudget,
     ) -> Result<(), Failure> {
         let mut result: Result<(), Failure> = Ok(());
-        // Each pass ends the only attempt at a keyspace.
+        // Each pass advances or ends the only attempt at a keyspace.
         while self.copier.has_work(appender) {
-            self.copy(appender, Duration::MAX).await?;
+            self.copy(appender, COPY_ROUND_INTERVAL).await?;
             result = self.catch_up(appender, budget).await;
             if appender.is_displaced {
                 return result;

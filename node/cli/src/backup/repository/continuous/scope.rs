@@ -163,20 +163,12 @@ impl BackupScope {
         reasons
     }
 
-    /// Fails if a round could save nothing, or if copies would be all that is left of a backup of feeds.
+    /// Fails if a round could save nothing.
     pub fn check_not_empty(&self) -> Result<(), Failure> {
-        let has_feeds = self.ids.iter().any(|id| !self.is_feedless(*id));
-        let has_copies = self.ids.iter().any(|id| self.is_copied(*id));
-        let had_feeds = self.saved.values().any(|history| history.is_followed);
-        if has_feeds || (has_copies && !had_feeds) {
+        if self.ids.iter().any(|id| !self.is_feedless(*id) || self.is_copied(*id)) {
             return Ok(());
         }
-        let reason = self.omissions().pop().or_else(|| {
-            let name = &self.header.keyspaces.last()?.name;
-            let line = "the repository follows feeds, but no selected keyspace has one";
-            Some(Failure::usage(line).and(feed_advice(name)))
-        });
-        Err(reason.unwrap_or_else(|| Failure::usage("there is no keyspace to back up")))
+        Err(self.omissions().pop().unwrap_or_else(|| Failure::usage("there is no keyspace to back up")))
     }
 
     /// Whether a saved keyspace still exists, but is no longer selected.

@@ -268,7 +268,7 @@ impl<'a> RepositoryWriter<'a> {
     fn needs_successor(&self) -> bool {
         let args = self.points.command.args;
         // A copy that outlasts a generation would never end.
-        if args.follow && self.points.copier.is_running() {
+        if args.follow && self.points.copier.has_work(&self.current) {
             return false;
         }
         let Ok(now_ms) = self.current.clock.earliest_ms() else { return false };

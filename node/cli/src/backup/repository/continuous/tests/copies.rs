@@ -1,12 +1,17 @@
 //! Tests of the keyspaces without a feed.
 
 use super::{BANK, CLUSTER, add_round, complete, empty, piece, scope, start};
+use crate::backup::format::SegmentItem;
 use crate::backup::repository::continuous::appender::Appender;
+use crate::backup::repository::continuous::copier::RunningCopy;
 use crate::backup::repository::continuous::generations::resume;
+use crate::backup::repository::continuous::inspection::verify;
 use crate::backup::repository::continuous::scope::BackupScope;
 use crate::backup::repository::{Progress, RepositoryScope, SegmentKind};
 use crate::bulk::full_scan::Omissions;
 use anser_model::KeyspaceId;
+use std::time::Duration;
+use tokio::sync::mpsc;
 
 const BANK_ID: KeyspaceId = KeyspaceId(2);
 
@@ -89,6 +94,45 @@ async fn keyspace_that_loses_its_feed_fails_instead_of_being_copied() {
     let scope = without_feed(RepositoryScope::All, &appender.progress);
     assert!(scope.ids.contains(&BANK_ID) && !scope.is_copied(BANK_ID));
     assert_eq!(scope.omissions().len(), 1);
+}
+
+#[tokio::test]
+async fn loss_of_the_last_feed_stops_no_copy() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    add_round(&mut appender, &copying(), &[0]).await;
+    let mut scope = BackupScope { kind: RepositoryScope::All, ..scope() };
+    scope.feedless = scope.ids.drain(..).zip(scope.header.keyspaces.drain(..)).collect();
+    scope.keep_saved(&appender.progress);
+    assert!(scope.is_copied(BANK_ID) && scope.omissions().len() == 1);
+    assert_eq!(scope.check_not_empty(), Ok(()));
+}
+
+#[tokio::test]
+async fn copy_outlasts_a_failed_upload() {
+    const KEYS: usize = 3;
+    let (directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    appender.segment_bytes = 1;
+    appender.begin_round(&copying()).await.unwrap();
+    appender.begin_copy(BANK).unwrap();
+    let (sender, items) = mpsc::channel(KEYS);
+    for _ in 0..KEYS {
+        let SegmentItem::Key { position, mut saved } = piece(0) else { unreachable!() };
+        saved.piece = None;
+        sender.try_send(SegmentItem::Key { position, saved }).unwrap();
+    }
+    let mut copy = RunningCopy::new(BANK_ID, Box::pin(async { Ok(Omissions::default()) }), items);
+    let obstacle = directory.path().join("0000000001");
+    std::fs::write(&obstacle, "").unwrap();
+    assert!(copy.append_to(&mut appender, BANK, Duration::MAX).await.unwrap().is_none());
+    appender.prepare_batch().await.unwrap_err();
+    std::fs::remove_file(obstacle).unwrap();
+    add_round(&mut appender, &copying(), &[0]).await;
+    while copy.append_to(&mut appender, BANK, Duration::MAX).await.unwrap().is_none() {
+        appender.prepare_batch().await.unwrap();
+    }
+    assert_eq!(verify(directory.path().to_str().unwrap(), &[]).await.unwrap().changes, KEYS as u64);
 }
 
 #[test]
