@@ -19,7 +19,9 @@ pub(super) fn create(root: &Path, name: &str, content: &[u8]) -> io::Result<bool
     let path = root.join(name);
     let parent = path.parent().unwrap_or(root);
     fs::create_dir_all(parent)?;
-    let is_shared = fs::metadata(root)?.mode() & SHARED_WITH_GROUP == SHARED_WITH_GROUP;
+    // A file gets the group of its own directory, which may be older than the root's setgid bit.
+    let common_mode = fs::metadata(root)?.mode() & fs::metadata(parent)?.mode();
+    let is_shared = common_mode & SHARED_WITH_GROUP == SHARED_WITH_GROUP;
     let (mut file, temporary) = create_temporary(&path, if is_shared { 0o640 } else { 0o600 })?;
     let written = file.write_all(content).and_then(|()| file.sync_all());
     let linked = written.and_then(|()| fs::hard_link(&temporary, &path));
@@ -119,5 +121,14 @@ mod tests {
             assert_eq!(fs::metadata(&path).unwrap().mode() & forbidden, 0);
             assert_eq!(fs::read_dir(root.path().join("1")).unwrap().count(), 1);
         }
+    }
+
+    #[test]
+    fn older_generation_of_a_shared_directory_admits_no_other_group() {
+        let root = tempfile::tempdir().unwrap();
+        assert!(create(root.path(), "1/1", b"first").unwrap());
+        fs::set_permissions(root.path(), fs::Permissions::from_mode(0o2750)).unwrap();
+        assert!(create(root.path(), "1/2", b"second").unwrap());
+        assert_eq!(fs::metadata(root.path().join("1/2")).unwrap().mode() & 0o077, 0);
     }
 }
