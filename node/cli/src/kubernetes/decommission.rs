@@ -124,7 +124,7 @@ async fn label_claim(api: &Api, claim: &str, quarantined: Option<&[String]>) -> 
     if response.is_not_found() {
         return Ok(());
     }
-    // A rollback and `helm template` cannot foresee that they drop a node, so their Role has no `patch`.
+    // A rollback reuses the Role of an earlier revision, which has no `patch` if it dropped no node.
     if response.is_forbidden() {
         let Some(reason) = reason else { return Ok(()) };
         bail!(
