@@ -40,6 +40,8 @@ mod version;
 pub use backup::format::fuzzing::read_backup;
 #[cfg(feature = "fuzzing")]
 pub use backup::repository::fuzzing::read_segment;
+#[cfg(feature = "fuzzing")]
+pub use backup::restore::read_restore_record;
 use bulk::load;
 #[cfg(feature = "fuzzing")]
 pub use bulk::load::fuzzing::read_csv_values;

@@ -1,9 +1,11 @@
-//! The repetition of a restore skips the keys that are still as it wrote them, and no other.
+//! A restore outlasts an outage, and its repetition skips only the keys that are still as it wrote them.
 
 use super::failures::fill;
 use super::{ONE_NODE, path_in};
-use anser_testkit::{READY_WITHIN, TestCluster, block_on, run};
-use std::fs;
+use crate::members::start_node;
+use anser_testkit::{READY_WITHIN, Running, TestCluster, block_on, run, wait_for};
+use std::fs::{self, File};
+use std::process::Stdio;
 
 fn records(cluster: &TestCluster) -> usize {
     fs::read_dir(cluster.scratch().join("anser/restores")).unwrap().count()
@@ -40,6 +42,37 @@ fn repetition_skips_only_the_keys_that_are_unchanged() {
     let mut command = cluster.command();
     command.args(restore).env("XDG_STATE_HOME", &file);
     run(command, &backup[..backup.len() - 1]).exits(2).reports(&["cannot record the progress", "truncated"]);
+}
+
+#[test]
+#[ignore = "waits for several outages or moves of replicas"]
+fn changes_of_the_ring_wait_for_a_majority() {
+    let cluster = TestCluster::start_with(&["--nodes", "3", "--no-restart"]);
+    let file = path_in(cluster.scratch(), "backup");
+    let log = cluster.scratch().join("stderr");
+    cluster.cli("keyspace create app --feed 1h").exits(0);
+    cluster.cli("put app/key value").exits(0);
+    cluster.cli("access revoke thief").exits(0);
+    cluster.cli(&format!("backup {file}")).exits(0);
+    cluster.cli("access reset thief").exits(0);
+    cluster.take_down(&[1, 2]);
+    // The first has a keyspace to create, and the second a name to revoke.
+    let restores = ["--keyspace app --into copy", "--keyspace default --access --overwrite"].map(|options| {
+        let mut command = cluster.command();
+        command.args(["restore", &file]).args(options.split(' '));
+        let restore = Running::spawn(command.stdout(Stdio::null()).stderr(File::create(&log).unwrap()));
+        wait_for("the restore waits", READY_WITHIN, || {
+            fs::read_to_string(&log).unwrap().contains("waiting up to")
+        });
+        fs::remove_file(&log).unwrap();
+        restore
+    });
+    let _node = start_node(&cluster.nodes[1].directory);
+    for mut restore in restores {
+        assert!(restore.wait().unwrap().success());
+    }
+    assert_eq!(cluster.cli("get copy/key").exits(0).text().trim(), "value");
+    assert!(cluster.cli("access list").exits(0).text().contains("thief"));
 }
 
 #[test]

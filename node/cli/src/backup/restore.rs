@@ -13,6 +13,7 @@ mod plan;
 mod point;
 mod record;
 mod report;
+mod scratch;
 mod selection;
 mod source;
 mod survey;
@@ -23,15 +24,17 @@ use crate::access::operator_name;
 use crate::bulk::writer::{BulkKeyspace, BulkWriter, LazyKeyModel};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
-use crate::patience::Patience;
+use crate::patience::is_outage;
 use crate::{ClientArgs, parse};
-use access::AccessReport;
+use access::{AccessReport, SavedRules};
 use anser_client::{Client, HostProfile, KeyspaceName};
 use keys::{BackupKeys, RestoreCounts};
 use others::{Deletions, OtherKeys};
 use plan::{CheckedRestore, RestoreOptions};
 use point::{PointArgs, PointRequest, VerifiedPoints};
 use record::RestoreRecord;
+#[cfg(feature = "fuzzing")]
+pub use record::read_restore_record;
 use report::{Consistency, RestoreReport};
 use selection::KeySelection;
 use source::OpenedBackup;
@@ -210,10 +213,10 @@ impl RestoreArgs {
         let targets = checked.prepare_targets().await?;
         let created = targets.iter().filter(|target| target.is_created);
         let created: Vec<KeyspaceName> = created.map(|target| target.name.clone()).collect();
-        let access = self.restore_access(client, profile, &checked.sources, &created).await?;
+        let access = self.restore_access(client, profile, &checked, &created).await?;
         let mut running = RunningRestore {
             args: self,
-            targets: self.open_targets(client, &targets, &checked.sources),
+            targets: self.open_targets(client, &targets, &checked),
             record: checked.open_record().await?,
             writer: BulkWriter::new(self.concurrency)?,
             counts: RestoreCounts::default(),
@@ -249,19 +252,18 @@ impl RestoreArgs {
         &self,
         client: &Client,
         profile: &HostProfile,
-        sources: &[OpenedBackup],
+        checked: &CheckedRestore<'_>,
         created: &[KeyspaceName],
     ) -> Result<AccessReport, Failure> {
-        let with_rules = sources.iter().filter(|source| !source.rules().is_empty());
-        let Some(newest) = with_rules.max_by_key(|source| source.header().started_at_ms) else {
+        let Some(rules) = SavedRules::newest(checked.sources.iter().map(OpenedBackup::rules)) else {
             return Ok(AccessReport::default());
         };
-        let rules = newest.rules();
         if let Some(reason) = self.reason_to_skip_access() {
             return Ok(AccessReport::skipped(&rules, &reason));
         }
-        let restored = access::restore(client, operator_name(profile)?.as_deref(), &rules, created).await;
-        restored.map_err(|failure| {
+        let operator = operator_name(profile)?;
+        let restore = || access::restore(client, operator.as_deref(), &rules, created);
+        checked.patience.retry(is_outage, restore).await.map_err(|failure| {
             let failure = failure.at("cannot restore all grants and revocations");
             failure.and("no key was written; repeat the restore, or pass --no-access")
         })
@@ -271,18 +273,17 @@ impl RestoreArgs {
         &self,
         client: &Client,
         targets: &[RestoreTarget],
-        sources: &[OpenedBackup],
+        checked: &CheckedRestore<'_>,
     ) -> Vec<Arc<BulkKeyspace>> {
         // Only a read ensures that a later file replaces a key of an earlier one, whatever the clocks.
-        let may_overlap = parts::may_overlap(sources.iter().map(OpenedBackup::header));
-        let patience = Arc::new(Patience::new("the cluster", self.options.retry_for));
+        let may_overlap = parts::may_overlap(checked.sources.iter().map(OpenedBackup::header));
         let open = |target: &RestoreTarget| {
             Arc::new(BulkKeyspace {
                 keyspace: self.options.keyspace(client, &target.name),
                 name: target.name.clone(),
                 may_hold_keys: self.options.overwrite || may_overlap,
                 retries: true,
-                patience: Some(Arc::clone(&patience)),
+                patience: Some(Arc::clone(&checked.patience)),
                 model: LazyKeyModel::Known(target.model),
             })
         };

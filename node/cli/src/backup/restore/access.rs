@@ -19,6 +19,8 @@ use std::collections::BTreeMap;
 pub(super) struct SavedRules {
     /// For a repository, its cluster, in which dropped keyspaces get their grants back.
     cluster_id: Option<String>,
+    /// When they were read from the cluster.
+    time_ms: u64,
     rights: BTreeMap<CertificateName, Rights>,
 }
 
@@ -34,16 +36,17 @@ pub(super) struct AccessReport {
 impl SavedRules {
     pub fn of_header(header: &BackupHeader) -> SavedRules {
         let rights = header.access.iter().map(|(name, rights)| (name.clone(), rights.clone()));
-        SavedRules { cluster_id: None, rights: rights.collect() }
+        SavedRules { cluster_id: None, time_ms: header.started_at_ms, rights: rights.collect() }
     }
 
-    /// The rules of a repository's segment.
-    pub fn of_segment(header: &BackupHeader) -> SavedRules {
-        SavedRules { cluster_id: Some(header.cluster_id.clone()), ..SavedRules::of_header(header) }
+    /// The rules of a repository's segment. `time_ms` is 0 for those that only stand in for newer ones.
+    pub fn of_segment(header: &BackupHeader, time_ms: u64) -> SavedRules {
+        SavedRules { cluster_id: Some(header.cluster_id.clone()), time_ms, ..SavedRules::of_header(header) }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.rights.is_empty()
+    /// The newest rules that list any name. A writer without an operator's certificate saves none.
+    pub fn newest(all: impl IntoIterator<Item = SavedRules>) -> Option<SavedRules> {
+        all.into_iter().filter(|rules| !rules.rights.is_empty()).max_by_key(|rules| rules.time_ms)
     }
 
     /// Takes the grants of a dropped keyspace from earlier rules. Revoked and unrestricted names stay so.
@@ -91,7 +94,7 @@ impl AccessReport {
 }
 
 /// Restores the rules. `operator` is the name in the client's certificate, if that is an operator's.
-/// `created` are the keyspaces that the restore has created.
+/// `created` are the keyspaces that the restore has created. It can be repeated after any failure.
 pub(super) async fn restore(
     client: &Client,
     operator: Option<&str>,
@@ -112,7 +115,7 @@ pub(super) async fn restore(
     let rules = saved.rights.iter().filter(|(name, rights)| obstacle(name, rights).is_none());
     let rules: Vec<_> = rules.map(|(name, rights)| (name.clone(), rights.clone())).collect();
     if saved.cluster_id == Some(cluster.id.clone()) {
-        grant_again(client, saved, created).await?;
+        grant_again(client, operator, saved, created).await?;
     }
     let Access { list, unconfirmed, .. } = explain(client, client.restore_access(&rules).await).await?;
     warn_unconfirmed(&unconfirmed);
@@ -138,11 +141,17 @@ pub(super) async fn restore(
 
 /// Returns the grants that the cluster discarded when it dropped the `created` keyspaces. Restoring a name's
 /// rules cannot do that, since a name that is already restricted keeps its rights.
-async fn grant_again(client: &Client, saved: &SavedRules, created: &[KeyspaceName]) -> Result<(), Failure> {
+async fn grant_again(
+    client: &Client,
+    operator: &str,
+    saved: &SavedRules,
+    created: &[KeyspaceName],
+) -> Result<(), Failure> {
     let Access { list, .. } = explain(client, client.access().await).await?;
     for keyspace in created {
         for (name, permission) in saved.grants_of(keyspace) {
-            if matches!(list.rights(name.as_str()), Some(Rights::Granted(_))) {
+            let is_restricted = matches!(list.rights(name.as_str()), Some(Rights::Granted(_)));
+            if is_restricted && name.as_str() != operator {
                 explain(client, client.grant(name, keyspace, permission).await).await?;
             }
         }

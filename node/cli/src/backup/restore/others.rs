@@ -6,6 +6,7 @@
 mod spool;
 
 use super::parts;
+use super::scratch::ScratchReader;
 use super::selection::KeySelection;
 use super::source::OpenedBackup;
 use crate::backup::format::BackupSummary;
@@ -17,7 +18,7 @@ use crate::patience::{Patience, is_outage};
 use anser_client::scan::Cursor;
 use anser_client::{Key, KeyspaceHandle, KeyspaceName};
 use indicatif::ProgressBar;
-use spool::{KeySpool, SpooledKey, SpooledKeys};
+use spool::{KeySpool, SpooledKey};
 use std::cell::RefCell;
 use std::io::{self, BufRead, Read};
 use std::path::PathBuf;
@@ -34,7 +35,7 @@ pub(super) struct KeyLists {
 
 /// The keys to delete.
 pub(super) struct OtherKeys {
-    keys: SpooledKeys,
+    keys: ScratchReader<SpooledKey>,
     /// Their number in each target.
     pub counts: Vec<u64>,
 }
@@ -151,7 +152,7 @@ pub(super) fn require_complete(
         let refusal = |reason: &str| {
             Failure::usage(format!(
                 "the backup may lack keys of keyspace {name} that --delete-others would delete, since {reason}; \
-                 nothing changed; choose a complete backup, or leave out that keyspace or --delete-others"
+                 nothing changed; choose a complete backup or point, or leave out that keyspace or --delete-others"
             ))
         };
         let mut given = Vec::new();
@@ -164,16 +165,16 @@ pub(super) fn require_complete(
             if let Some(reason) = omission(summary, &saved.name) {
                 return Err(refusal(reason));
             }
-            given.push(source.header().part);
+            given.push(source.header());
         }
         // A key's part depends on its cluster and its keyspace, so it is unknown in the target.
         if !parts::are_whole(&given) {
-            return Err(refusal("only some of its parts are given"));
+            return Err(refusal("only some parts of one backup are given"));
         }
         let mut points = sources.iter().flat_map(OpenedBackup::points);
         if points.any(|point| !point.is_complete && *selection.into.as_ref().unwrap_or(&point.name) == *name)
         {
-            return Err(refusal("the requested point is incomplete"));
+            return Err(refusal("its point follows damage or a change of the data centre"));
         }
     }
     Ok(())

@@ -72,18 +72,14 @@ pub(super) fn may_overlap<'a>(headers: impl Iterator<Item = &'a BackupHeader>) -
     false
 }
 
-/// Whether these parts together have every key.
-pub(super) fn are_whole(parts: &[BackupPart]) -> bool {
-    let counts: BTreeSet<u16> = parts.iter().map(|part| part.count).collect();
-    counts.into_iter().any(|count| (1..=count).all(|number| parts.contains(&BackupPart { number, count })))
+/// Whether these backups together have every key. Each cluster divides the keys in its own way.
+pub(super) fn are_whole(headers: &[&BackupHeader]) -> bool {
+    let given = numbers_by_division(headers.iter().copied());
+    given.iter().any(|((_, count), numbers)| numbers.len() == usize::from(*count))
 }
 
 /// A warning for each backup of which only some parts are given. Parts may be restored separately.
 pub(super) fn missing<'a>(headers: impl Iterator<Item = &'a BackupHeader>) -> Vec<String> {
-    let mut given: BTreeMap<(&str, u16), BTreeSet<u16>> = BTreeMap::new();
-    for BackupHeader { cluster_id, part, .. } in headers {
-        given.entry((cluster_id, part.count)).or_default().insert(part.number);
-    }
     let warning = |((_, count), numbers): ((&str, u16), BTreeSet<u16>)| {
         let first = (1..=count).find(|number| !numbers.contains(number))?;
         let given = numbers.len();
@@ -91,7 +87,18 @@ pub(super) fn missing<'a>(headers: impl Iterator<Item = &'a BackupHeader>) -> Ve
             "warning: only {given} of {count} parts are given; the first missing one is {first}/{count}"
         ))
     };
-    given.into_iter().filter_map(warning).collect()
+    numbers_by_division(headers).into_iter().filter_map(warning).collect()
+}
+
+/// The numbers of the given parts, for each cluster and count.
+fn numbers_by_division<'a>(
+    headers: impl Iterator<Item = &'a BackupHeader>,
+) -> BTreeMap<(&'a str, u16), BTreeSet<u16>> {
+    let mut given: BTreeMap<(&str, u16), BTreeSet<u16>> = BTreeMap::new();
+    for BackupHeader { cluster_id, part, .. } in headers {
+        given.entry((cluster_id, part.count)).or_default().insert(part.number);
+    }
+    given
 }
 
 #[cfg(test)]
@@ -148,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn only_all_parts_of_one_count_are_whole() {
+    fn only_all_parts_of_one_count_and_cluster_are_whole() {
         for (parts, expected) in [
             ("1/1", true),
             ("2/2 1/2", true),
@@ -157,9 +164,11 @@ mod tests {
             ("1/2 2/3 3/3", false),
             ("", false),
         ] {
-            let parts: Vec<BackupPart> = parts.split_whitespace().map(|part| part.parse().unwrap()).collect();
-            assert_eq!(are_whole(&parts), expected, "{parts:?}");
+            let headers: Vec<_> =
+                parts.split_whitespace().map(|part| header(part, "0a", 0, "users")).collect();
+            assert_eq!(are_whole(&Vec::from_iter(&headers)), expected, "{parts}");
         }
+        assert!(!are_whole(&[&header("1/2", "0a", 0, "users"), &header("2/2", "0b", 0, "users")]));
     }
 
     #[test]

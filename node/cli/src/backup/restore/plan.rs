@@ -10,7 +10,7 @@ use super::report::{KeyspaceChange, Preview};
 use super::selection::KeySelection;
 use super::source::OpenedBackup;
 use super::survey::Survey;
-use super::targets::{self, RestoreTarget};
+use super::targets::{self, RestoreTarget, TargetPreparation};
 use crate::backup::contents::BackupContents;
 use crate::bulk::preflight;
 use crate::bulk::saved::SavedKeyspace;
@@ -19,6 +19,8 @@ use crate::patience::{Patience, is_outage};
 use crate::{output, parse};
 use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 /// The options that decide how a restore treats the cluster.
@@ -50,6 +52,8 @@ pub(super) struct CheckedRestore<'a> {
     selection: &'a KeySelection,
     options: &'a RestoreOptions,
     started: Instant,
+    /// For the requests that follow the first checks.
+    pub patience: Arc<Patience>,
     pub sources: Vec<OpenedBackup>,
     /// The targets, as the backups define them.
     pub definitions: Vec<SavedKeyspace>,
@@ -85,6 +89,7 @@ impl<'a> CheckedRestore<'a> {
             selection,
             options,
             started,
+            patience: Arc::new(Patience::new("the cluster", options.retry_for)),
             definitions: selection.definitions(&sources),
             sources,
             existing: Vec::new(),
@@ -114,8 +119,8 @@ impl<'a> CheckedRestore<'a> {
         Ok(restore)
     }
 
-    /// Repeats a step for as long as the restore has run, which its failure would waste. A cluster that was
-    /// unavailable from the start is thus reported at once.
+    /// Repeats a step for as long as the restore has run, which its failure would waste. A cluster that
+    /// cannot be reached at the start is thus reported at once.
     async fn retry<T, F>(&self, step: impl Fn() -> F) -> Result<T, Failure>
     where
         F: Future<Output = Result<T, Failure>>,
@@ -160,11 +165,11 @@ impl<'a> CheckedRestore<'a> {
     async fn find_others(&self, mut lists: KeyLists) -> Result<OtherKeys, Failure> {
         let summaries = self.survey.as_ref().map_or(&[][..], |survey| &survey.summaries);
         others::require_complete(&self.sources, summaries, self.selection, &self.definitions)?;
-        let patience = Patience::new("the cluster", self.options.retry_for);
         for (index, SavedKeyspace { name, .. }) in self.definitions.iter().enumerate() {
             if self.exists(name) {
                 let keyspace = self.options.keyspace(self.client, name);
-                let listed = lists.add_present(index, &keyspace, self.selection.prefix(), &patience).await;
+                let listed =
+                    lists.add_present(index, &keyspace, self.selection.prefix(), &self.patience).await;
                 listed
                     .map_err(|failure| failure.at(format_args!("keyspace {name}")).and("nothing changed"))?;
             }
@@ -197,9 +202,22 @@ impl<'a> CheckedRestore<'a> {
     /// Makes the first change: creates the missing keyspaces.
     pub async fn prepare_targets(&self) -> Result<Vec<RestoreTarget>, Failure> {
         let RestoreOptions { overwrite, consistency, .. } = *self.options;
-        let demands = self.demands();
-        targets::prepare(self.client, &self.existing, &self.definitions, &demands, overwrite, consistency)
-            .await
+        let mut targets = Vec::new();
+        for (definition, demand) in self.definitions.iter().zip(self.demands()) {
+            let name = &definition.name;
+            let preparation = TargetPreparation {
+                client: self.client,
+                definition,
+                existing: self.existing.iter().find(|known| known.name == *name),
+                demand,
+                overwrite,
+                level: consistency,
+                may_have_created: AtomicBool::new(false),
+            };
+            let target = self.patience.retry(is_outage, || preparation.run()).await;
+            targets.push(target.map_err(|failure| failure.at(format_args!("keyspace {name}")))?);
+        }
+        Ok(targets)
     }
 
     /// The record of this restore into the keyspaces that exist now.
@@ -207,6 +225,7 @@ impl<'a> CheckedRestore<'a> {
         let level = self.options.consistency;
         let identity =
             || record::identity(self.client, &self.sources, self.selection, &self.definitions, level);
-        Ok(RestoreRecord::open(record::directory().as_deref(), &self.retry(identity).await?))
+        let identity = self.patience.retry(is_outage, identity).await?;
+        Ok(RestoreRecord::open(record::directory().as_deref(), &identity))
     }
 }

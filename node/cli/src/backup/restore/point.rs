@@ -99,7 +99,7 @@ pub(super) struct VerifiedPoints {
 pub(super) struct OpenedPoint {
     plan: Arc<RestorePlan>,
     first_pass: FirstPass,
-    /// Empty, except in the first point of a part.
+    /// Empty, except in the first point of a restore.
     rules: SavedRules,
 }
 

@@ -151,6 +151,17 @@ impl RestoreRecord {
     }
 }
 
+/// The entry point of `tests/fuzz`: reads `input` as a record.
+///
+/// # Panics
+/// If anything but the exact encoding of a position is accepted.
+#[cfg(feature = "fuzzing")]
+pub fn read_restore_record(input: &[u8]) {
+    if let Some(position) = std::str::from_utf8(input).ok().and_then(Position::decode) {
+        assert_eq!(position.encode().as_bytes(), input);
+    }
+}
+
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let directory = crate::files::directory_of(path);
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;

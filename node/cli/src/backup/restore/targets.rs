@@ -11,6 +11,7 @@ use crate::ring_error::explain;
 use anser_client::keyspaces::{ChangeError, Keyspace, Properties, Replicas};
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Most attempts to create a keyspace. Each adapts one data centre or level.
@@ -23,6 +24,19 @@ pub(super) struct RestoreTarget {
     /// Whether this restore created it.
     pub is_created: bool,
     pub model: KeyModel,
+}
+
+/// The work that makes one keyspace ready. It can be repeated after any failure.
+pub(super) struct TargetPreparation<'a> {
+    pub client: &'a Client,
+    pub definition: &'a SavedKeyspace,
+    /// The keyspace as it was checked; `None` if it was missing.
+    pub existing: Option<&'a SavedKeyspace>,
+    pub demand: Demand,
+    pub overwrite: bool,
+    pub level: Level,
+    /// Whether an earlier attempt has created the keyspace, or has had an unknown outcome.
+    pub may_have_created: AtomicBool,
 }
 
 /// Fails if one of the `existing` keyspaces is a target, and holds keys.
@@ -44,32 +58,21 @@ pub(super) async fn require_empty(
     Ok(())
 }
 
-/// Prepares a keyspace for each definition, and reports the properties that differ from it. `before` are the
-/// keyspaces that were checked.
-pub(super) async fn prepare(
-    client: &Client,
-    before: &[SavedKeyspace],
-    definitions: &[SavedKeyspace],
-    demands: &[Demand],
-    overwrite: bool,
-    level: Level,
-) -> Result<Vec<RestoreTarget>, Failure> {
-    let find =
-        |all: &[SavedKeyspace], name: &KeyspaceName| all.iter().find(|known| known.name == *name).cloned();
-    let mut targets = Vec::new();
-    for (definition, demand) in definitions.iter().zip(demands) {
+impl TargetPreparation<'_> {
+    /// Creates or adopts the keyspace, and reports the properties that differ from its definition.
+    pub async fn run(&self) -> Result<RestoreTarget, Failure> {
+        let TargetPreparation { client, definition, level, .. } = *self;
         let name = definition.name.clone();
-        let at = |failure: Failure| failure.at(format_args!("keyspace {name}"));
-        let is_created = match find(before, &name) {
-            None => create(client, definition, overwrite).await.map_err(at)?,
+        let is_created = match self.existing {
+            None => self.create().await?,
             Some(existing) => {
-                adopt(client, &existing, definition, demand, level).await.map(|()| false).map_err(at)?
+                adopt(client, existing, definition, &self.demand, level).await.map(|()| false)?
             }
         };
-        require_level(client, &name, level).await.map_err(at)?;
-        let actual =
-            find(&preflight::definitions(client).await?, &name).unwrap_or_else(|| definition.clone());
-        if let Some(differences) = differences(&actual, definition) {
+        require_level(client, &name, level).await?;
+        let all = preflight::definitions(client).await?;
+        let actual = all.iter().find(|known| known.name == name).unwrap_or(definition);
+        if let Some(differences) = differences(actual, definition) {
             output::note(&format!("keyspace {name} differs from the backup: {differences}"));
         }
         if definition.is_linearizable && !actual.is_linearizable {
@@ -77,10 +80,47 @@ pub(super) async fn prepare(
                 "warning: keyspace {name} is not linearizable, so it has no revisions and no conditional writes"
             ));
         }
-        let model = KeyModel::of(&actual);
-        targets.push(RestoreTarget { name, is_created, model });
+        Ok(RestoreTarget { name, is_created, model: KeyModel::of(actual) })
     }
-    Ok(targets)
+
+    /// Creates the keyspace with the closest properties that the cluster accepts. Returns false if a
+    /// concurrent restore has created it, which only `overwrite` allows.
+    async fn create(&self) -> Result<bool, Failure> {
+        let TargetPreparation { client, definition, .. } = *self;
+        let mut properties = definition.properties.clone();
+        let mut result = self.request_creation(properties.clone()).await;
+        for _ in 1..CREATE_ATTEMPTS_MAX {
+            match &result {
+                Err(RingError::Refused(ChangeError::KeyspaceExists(_))) if self.overwrite => {
+                    return Ok(false);
+                }
+                Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal) => {}
+                _ => break,
+            }
+            result = self.request_creation(properties.clone()).await;
+        }
+        explain(client, result).await.map_err(|failure| failure.at("cannot create it"))?;
+        restore_options(client, definition).await?;
+        restore_feed(client, definition).await.map(|()| true)
+    }
+
+    /// Succeeds too if the keyspace exists because of an earlier attempt.
+    async fn request_creation(&self, properties: Properties) -> Result<(), RingError> {
+        let SavedKeyspace { name, is_grouped, .. } = self.definition;
+        let result =
+            definition::create(self.client, name, self.definition.mode(), *is_grouped, properties).await;
+        if matches!(result, Ok(()) | Err(RingError::Unknown)) {
+            self.may_have_created.store(true, Ordering::Relaxed);
+        }
+        match result {
+            Err(RingError::Refused(ChangeError::KeyspaceExists(_)))
+                if self.may_have_created.load(Ordering::Relaxed) =>
+            {
+                Ok(())
+            }
+            result => result,
+        }
+    }
 }
 
 /// Fails if the keyspace has too few replicas ever to meet `level`. The writes report other errors.
@@ -97,34 +137,6 @@ async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Resul
     let first =
         client.keyspace(name.as_str()).scan().keys_only().all_reachable().level(level).limit(1).next().await;
     Ok(first.transpose().map_err(|error| Failure::from(error).at(format_args!("keyspace {name}")))?.is_some())
-}
-
-/// Creates a keyspace with the closest properties that the cluster accepts. Returns false if a concurrent
-/// restore has created it, which only `overwrite` allows.
-async fn create(client: &Client, definition: &SavedKeyspace, overwrite: bool) -> Result<bool, Failure> {
-    let mut properties = definition.properties.clone();
-    let create = async |properties: &Properties| {
-        definition::create(
-            client,
-            &definition.name,
-            definition.mode(),
-            definition.is_grouped,
-            properties.clone(),
-        )
-        .await
-    };
-    let mut result = create(&properties).await;
-    for _ in 1..CREATE_ATTEMPTS_MAX {
-        match &result {
-            Err(RingError::Refused(ChangeError::KeyspaceExists(_))) if overwrite => return Ok(false),
-            Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal) => {}
-            _ => break,
-        }
-        result = create(&properties).await;
-    }
-    explain(client, result).await.map_err(|failure| failure.at("cannot create it"))?;
-    restore_options(client, definition).await?;
-    restore_feed(client, definition).await.map(|()| true)
 }
 
 /// Sets the backup's options, unless the cluster or the certificate does not allow that. The difference is

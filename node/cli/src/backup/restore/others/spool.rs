@@ -1,13 +1,12 @@
 //! Temporary files of keys, and the difference of two sets of keys that need not fit in memory.
 //!
-//! A file that is too large is divided by the hashes of its keys, as in a Grace hash join. The files have no
-//! names, so they never outlive the process.
+//! A file that is too large is divided by the hashes of its keys, as in a Grace hash join.
 
+use crate::backup::restore::scratch::{ScratchReader, ScratchWriter, encode};
 use anser_client::Key;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::io;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -29,32 +28,25 @@ pub(super) struct SpooledKey {
     pub is_saved: bool,
 }
 
-/// A file that is being written. Each key is preceded by its length and its checksum.
+/// A file of keys that is being written.
 pub(super) struct KeySpool {
-    file: BufWriter<File>,
+    file: ScratchWriter,
     memory_bytes: u64,
 }
 
-/// A file that is being read.
-pub(super) struct SpooledKeys(BufReader<File>);
-
 impl KeySpool {
     pub fn new(scratch: &Path) -> io::Result<KeySpool> {
-        Ok(KeySpool { file: BufWriter::new(tempfile::tempfile_in(scratch)?), memory_bytes: 0 })
+        Ok(KeySpool { file: ScratchWriter::new(scratch)?, memory_bytes: 0 })
     }
 
     pub fn add(&mut self, key: &SpooledKey) -> io::Result<()> {
-        let encoded = postcard::to_allocvec(key).map_err(|error| io::Error::other(error.to_string()))?;
+        let encoded = encode(key)?;
         self.memory_bytes += OVERHEAD_BYTES + encoded.len() as u64;
-        self.file.write_all(&u32::try_from(encoded.len()).map_err(io::Error::other)?.to_le_bytes())?;
-        self.file.write_all(&crc32c::crc32c(&encoded).to_le_bytes())?;
-        self.file.write_all(&encoded)
+        self.file.append(&encoded)
     }
 
-    pub fn read(self) -> io::Result<SpooledKeys> {
-        let mut file = self.file.into_inner()?;
-        file.rewind()?;
-        Ok(SpooledKeys(BufReader::new(file)))
+    pub fn read(self) -> io::Result<ScratchReader<SpooledKey>> {
+        self.file.finish()
     }
 
     /// Passes each key that is never marked as saved to `each`, once.
@@ -93,28 +85,6 @@ impl KeySpool {
             share.add(&spooled)?;
         }
         Ok(shares)
-    }
-}
-
-impl SpooledKeys {
-    pub fn next(&mut self) -> io::Result<Option<SpooledKey>> {
-        if self.0.fill_buf()?.is_empty() {
-            return Ok(None);
-        }
-        let length = self.read_u32()?;
-        let checksum = self.read_u32()?;
-        let mut encoded = Vec::new();
-        self.0.by_ref().take(length.into()).read_to_end(&mut encoded)?;
-        if crc32c::crc32c(&encoded) != checksum {
-            return Err(io::Error::other("a file is corrupt"));
-        }
-        postcard::from_bytes(&encoded).map(Some).map_err(|error| io::Error::other(error.to_string()))
-    }
-
-    fn read_u32(&mut self) -> io::Result<u32> {
-        let mut bytes = [0; 4];
-        self.0.read_exact(&mut bytes)?;
-        Ok(u32::from_le_bytes(bytes))
     }
 }
 

@@ -9,7 +9,9 @@ use crate::backup::format::BackupHeader;
 use crate::backup::repository::search::{
     Choice, Damage, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint, Survey, choose,
 };
-use crate::backup::repository::{AgeIdentity, KeyspaceProgress, Progress, Repository, SegmentKind};
+use crate::backup::repository::{
+    AgeIdentity, KeyspaceProgress, Progress, Repository, SegmentKind, SiteChange,
+};
 use crate::backup::restore::access::SavedRules;
 use crate::bulk::saved::{BackupPart, SavedKeyspace};
 use crate::clock::now_ms;
@@ -185,6 +187,21 @@ impl PartSelection {
         state.keyspaces.iter().find(|known| known.id == keyspace.id)
     }
 
+    /// The change of the data centre that precedes a keyspace's point, while the repository has older points.
+    pub fn site_change(&self, keyspace: &SelectedKeyspace) -> Option<&SiteChange> {
+        let change = self.progress(keyspace)?.site_change.as_ref()?;
+        let oldest_ms =
+            self.views.iter().filter_map(|view| view.period).map(|period| period.first_ms).min()?;
+        (oldest_ms..keyspace.restored?.point.ended_ms).contains(&change.before_ms).then_some(change)
+    }
+
+    /// Whether a keyspace's point has all that this part has saved of it for the requested time.
+    pub fn is_complete(&self, keyspace: &SelectedKeyspace) -> bool {
+        keyspace.restored.is_some()
+            && keyspace.choice.loss == Loss::Nothing
+            && self.site_change(keyspace).is_none()
+    }
+
     /// A plan for each generation that is read, from the newest on.
     pub async fn plans(
         &mut self,
@@ -244,7 +261,8 @@ impl PartSelection {
 
     /// The access rules to restore. If none are wanted, the point's rules serve for the report.
     pub async fn rules(&mut self, options: &SelectionOptions) -> Result<SavedRules, Failure> {
-        let of_point = self.header.as_ref().map(SavedRules::of_segment).unwrap_or_default();
+        let of_point =
+            self.header.as_ref().map(|header| SavedRules::of_segment(header, 0)).unwrap_or_default();
         if !options.needs_access {
             return Ok(of_point);
         }

@@ -45,7 +45,7 @@ impl SegmentRules {
                 Ok(segment) => match segment.preamble.progress.access {
                     Some(access) if access.segment == number => {
                         let header = header_of(&segment, identities).await?;
-                        let rules = SavedRules::of_segment(&header);
+                        let rules = SavedRules::of_segment(&header, access.time_ms);
                         let names = header.keyspaces.into_iter().map(|saved| saved.name).collect();
                         return Ok(Some(SegmentRules { rules, names, progress: segment.preamble.progress }));
                     }

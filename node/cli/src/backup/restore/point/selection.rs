@@ -19,8 +19,8 @@ use std::sync::Arc;
 pub struct PointSelection {
     options: SelectionOptions,
     parts: Vec<PartSelection>,
-    /// The access rules of each part.
-    rules: Vec<SavedRules>,
+    /// The newest access rules of any part.
+    rules: SavedRules,
 }
 
 impl PointSelection {
@@ -29,7 +29,7 @@ impl PointSelection {
         repositories: Vec<Repository>,
         options: SelectionOptions,
     ) -> Result<PointSelection, Failure> {
-        let mut selection = PointSelection { options, parts: Vec::new(), rules: Vec::new() };
+        let mut selection = PointSelection { options, parts: Vec::new(), rules: SavedRules::default() };
         for repository in repositories {
             let mut part = PartSelection::open(repository, &selection.options).await?;
             if let Err(reason @ NoChoice::Ambiguous { .. }) = part.choice {
@@ -40,10 +40,12 @@ impl PointSelection {
         }
         selection.require_keyspaces()?;
         selection.require_point().await?;
+        let mut of_parts = Vec::new();
         for part in &mut selection.parts {
             let rules = part.rules(&selection.options).await;
-            selection.rules.push(rules.map_err(|failure| failure.at("the newest grants and revocations"))?);
+            of_parts.push(rules.map_err(|failure| failure.at("the newest grants and revocations"))?);
         }
+        selection.rules = SavedRules::newest(of_parts).unwrap_or_default();
         Ok(selection)
     }
 
@@ -70,8 +72,8 @@ impl PointSelection {
     async fn verify_points(&mut self) -> Result<Option<Vec<OpenedPoint>>, Failure> {
         let complete = self.complete_keyspaces();
         let mut points = Vec::new();
-        for (part, rules) in self.parts.iter_mut().zip(&self.rules) {
-            let mut rules = Some(rules.clone());
+        let mut rules = Some(self.rules.clone());
+        for part in &mut self.parts {
             for plan in part.plans(&self.options, |id| complete.contains(&id)).await? {
                 let plan = Arc::new(plan);
                 match OpenedPoint::verify(Arc::clone(&plan), self.options.scratch.clone()).await {
@@ -96,8 +98,8 @@ impl PointSelection {
     /// The keyspaces that get all that was saved for the requested time, in every part of the repository.
     fn complete_keyspaces(&self) -> BTreeSet<KeyspaceId> {
         let mut counts: BTreeMap<KeyspaceId, u16> = BTreeMap::new();
-        for keyspace in self.keyspaces() {
-            if keyspace.restored.is_some() && keyspace.choice.loss == Loss::Nothing {
+        for part in &self.parts {
+            for keyspace in part.keyspaces(&self.options).iter().filter(|it| part.is_complete(it)) {
                 *counts.entry(keyspace.id).or_default() += 1;
             }
         }

@@ -1,14 +1,14 @@
-//! An external merge sort of events. Its files have no names, so they never outlive the process.
+//! An external merge sort of events.
 //!
 //! Rounds are sorted already, but are not merged as they are: a generation has up to millions of small ones.
 
 use super::events::{EventOrder, PointEvent};
+use crate::backup::restore::scratch::{ScratchReader, ScratchWriter, encode};
 use crate::failure::Failure;
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
+use std::io;
 use std::mem;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Most memory for the events that are not in a file yet.
 pub(super) const BUFFER_BYTES_MAX: usize = 8 << 20;
@@ -26,8 +26,8 @@ pub(super) struct EventSorter {
     levels: Vec<Vec<SortedEvents>>,
 }
 
-/// A file of events in ascending order, each preceded by its length and its checksum.
-pub(super) struct SortedEvents(BufReader<File>);
+/// A file of events in ascending order.
+pub(super) type SortedEvents = ScratchReader<PointEvent>;
 
 /// The failure for an I/O error of the sort.
 pub(super) fn scratch_failure(error: io::Error) -> Failure {
@@ -61,7 +61,7 @@ impl EventSorter {
             if level.len() < MERGED_FILES_MAX {
                 return Ok(());
             }
-            file = merge(mem::take(level), tempfile::tempfile_in(&self.scratch)?)?;
+            file = merge(mem::take(level), &self.scratch)?;
         }
         self.levels.push(vec![file]);
         Ok(())
@@ -71,68 +71,23 @@ impl EventSorter {
         let mut file = self.spill()?;
         for mut level in self.levels.into_iter().filter(|level| !level.is_empty()) {
             level.push(file);
-            file = merge(level, tempfile::tempfile_in(&self.scratch)?)?;
+            file = merge(level, &self.scratch)?;
         }
         Ok(file)
     }
 
     fn spill(&mut self) -> io::Result<SortedEvents> {
-        let mut output = BufWriter::new(tempfile::tempfile_in(&self.scratch)?);
+        let mut output = ScratchWriter::new(&self.scratch)?;
         for encoded in mem::take(&mut self.buffer).into_values() {
-            append(&mut output, &encoded)?;
+            output.append(&encoded)?;
         }
         self.buffer_bytes = 0;
-        SortedEvents::rewound(output)
+        output.finish()
     }
 }
 
-impl SortedEvents {
-    fn rewound(output: BufWriter<File>) -> io::Result<SortedEvents> {
-        let mut file = output.into_inner()?;
-        file.rewind()?;
-        Ok(SortedEvents(BufReader::new(file)))
-    }
-
-    /// Another reader, from the first event on. It shares the file's position with this one.
-    pub fn restart(&self) -> io::Result<SortedEvents> {
-        let mut file = self.0.get_ref().try_clone()?;
-        file.rewind()?;
-        Ok(SortedEvents(BufReader::new(file)))
-    }
-
-    pub fn next(&mut self) -> io::Result<Option<PointEvent>> {
-        if self.0.fill_buf()?.is_empty() {
-            return Ok(None);
-        }
-        let length = self.read_u32()?;
-        let checksum = self.read_u32()?;
-        let mut encoded = vec![0; length as usize];
-        self.0.read_exact(&mut encoded)?;
-        if crc32c::crc32c(&encoded) != checksum {
-            return Err(io::Error::other("a file is corrupt"));
-        }
-        postcard::from_bytes(&encoded).map(Some).map_err(|error| io::Error::other(error.to_string()))
-    }
-
-    fn read_u32(&mut self) -> io::Result<u32> {
-        let mut bytes = [0; 4];
-        self.0.read_exact(&mut bytes)?;
-        Ok(u32::from_le_bytes(bytes))
-    }
-}
-
-fn encode(event: &PointEvent) -> io::Result<Vec<u8>> {
-    postcard::to_allocvec(event).map_err(|error| io::Error::other(error.to_string()))
-}
-
-fn append(output: &mut BufWriter<File>, encoded: &[u8]) -> io::Result<()> {
-    output.write_all(&u32::try_from(encoded.len()).map_err(io::Error::other)?.to_le_bytes())?;
-    output.write_all(&crc32c::crc32c(encoded).to_le_bytes())?;
-    output.write_all(encoded)
-}
-
-fn merge(mut inputs: Vec<SortedEvents>, output: File) -> io::Result<SortedEvents> {
-    let mut output = BufWriter::new(output);
+fn merge(mut inputs: Vec<SortedEvents>, scratch: &Path) -> io::Result<SortedEvents> {
+    let mut output = ScratchWriter::new(scratch)?;
     // A file is either here, with its next event, or in `inputs`.
     let mut heads = BTreeMap::new();
     loop {
@@ -142,8 +97,8 @@ fn merge(mut inputs: Vec<SortedEvents>, output: File) -> io::Result<SortedEvents
                 heads.insert(event.order, (encoded, input));
             }
         }
-        let Some((_, (encoded, input))) = heads.pop_first() else { return SortedEvents::rewound(output) };
-        append(&mut output, &encoded)?;
+        let Some((_, (encoded, input))) = heads.pop_first() else { return output.finish() };
+        output.append(&encoded)?;
         inputs.push(input);
     }
 }

@@ -77,7 +77,7 @@ fn encode(items: Vec<SegmentItem>, history: &History) -> Vec<u8> {
         started_at_ms: 0,
         cluster_name: "test".to_owned(),
         cluster_id: "01".to_owned(),
-        part: BackupPart::ALL,
+        part: history.last.part,
         keyspaces: history.last.progress.keyspaces.iter().map(definition).collect(),
         access: history.access.clone(),
         base: None,
@@ -108,7 +108,11 @@ impl History {
     }
 
     fn path(&self, number: u64) -> PathBuf {
-        self.directory.path().join(format!("{:010}/{number:010}", self.last.generation))
+        let part = match self.last.part {
+            BackupPart::ALL => String::new(),
+            BackupPart { number, count } => format!("part-{number}-of-{count}"),
+        };
+        self.directory.path().join(part).join(format!("{:010}/{number:010}", self.last.generation))
     }
 
     /// Appends a segment, which is a point if it ends a batch.

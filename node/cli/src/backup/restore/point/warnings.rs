@@ -48,11 +48,7 @@ fn gap(part: &PartSelection, keyspace: &SelectedKeyspace, requested_ms: u64) -> 
 }
 
 fn site_change(part: &PartSelection, keyspace: &SelectedKeyspace) -> Option<String> {
-    let SiteChange { from, before_ms } = part.progress(keyspace)?.site_change.as_ref()?;
-    let oldest_ms = part.views.iter().filter_map(|view| view.period).map(|period| period.first_ms).min()?;
-    if !(oldest_ms..keyspace.restored?.point.ended_ms).contains(before_ms) {
-        return None;
-    }
+    let SiteChange { from, before_ms } = part.site_change(keyspace)?;
     let from = from
         .as_ref()
         .map_or("all data centres".to_owned(), |name| format!("data centre {}", name.escape_debug()));

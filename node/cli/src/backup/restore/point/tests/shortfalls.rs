@@ -118,6 +118,31 @@ async fn gap_and_change_of_site_cause_warnings() {
     let advice = format!("data centre east is restored by --before {}", output::utc_ms(3));
     assert!(warnings_at(&history, 4).await.contains(&advice));
     assert_eq!(warnings_at(&history, 3).await, "");
+    // A point that can lack saved keys allows no deletes.
+    for (before_ms, is_complete) in [(3, true), (4, false)] {
+        assert_eq!(history.verified(Round, before_ms).await.unwrap().keyspaces()[0].is_complete, is_complete);
+    }
+}
+
+#[tokio::test]
+async fn newest_rules_of_any_part_apply() {
+    for stopped in ["1/2", "2/2"] {
+        let mut history = History::new();
+        let origin = history.last.clone();
+        for part in ["1/2", "2/2"] {
+            history.last = Preamble { part: part.parse().unwrap(), ..origin.clone() };
+            let granted = json!({ "thief": { "Granted": { "db1": "Write" } } });
+            history.access = serde_json::from_str(&granted.to_string()).unwrap();
+            history.append(Round, vec![BatchEnd]);
+            if part != stopped {
+                history.access = serde_json::from_str(r#"{ "thief": "Revoked" }"#).unwrap();
+                history.append(Round, vec![BatchEnd]);
+            }
+        }
+        let points = history.select(Round, 1, false).await.unwrap().points;
+        let rules = SavedRules::newest(points.iter().map(OpenedPoint::rules)).unwrap();
+        assert_eq!(rules.grants_of(&KeyspaceName::new("db1").unwrap()), [], "{stopped}");
+    }
 }
 
 #[tokio::test]
