@@ -85,7 +85,8 @@ impl ReplicaStatus {
     /// format.
     pub fn decode(slot: Option<&[u8]>) -> Option<ReplicaStatus> {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
-        let Slot { replicas: slot, writers, holes, keys, lost_log_ends, feeds, intact_sources } = Slot::decode(slot)?;
+        let Slot { replicas: slot, writers, holes, keys, lost_log_ends, feeds, intact_sources } =
+            Slot::decode(slot)?;
         let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
         let lost_sole = LostSoleReplicas::restored(lost_sole);
         Some(ReplicaStatus {
@@ -199,7 +200,11 @@ impl ReplicaStatus {
     }
 
     /// Saves the sources that an operator has accepted for the unfinished rebuilds.
-    pub fn store_intact_sources(&mut self, accepted: &BTreeMap<PartitionId, BTreeSet<NodeId>>, out: &mut Outbox) {
+    pub fn store_intact_sources(
+        &mut self,
+        accepted: &BTreeMap<PartitionId, BTreeSet<NodeId>>,
+        out: &mut Outbox,
+    ) {
         let sources = |partition| Some((partition, accepted.get(&partition)?.clone()));
         let sources: Vec<_> = self.needing_rebuild().filter_map(sources).collect();
         if !sources.is_empty() {
@@ -369,7 +374,8 @@ impl ReplicaStatus {
         self.holes.begin_save(saves_started);
         let (holes, keys) = self.holes.stored();
         let feeds = self.feeds.begin_save(saves_started);
-        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends, feeds, intact_sources }.encode()
+        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends, feeds, intact_sources }
+            .encode()
     }
 
     /// The oldest save in flight is durable. Returns whether more partitions serve now.

@@ -67,7 +67,15 @@ impl Slot {
             FORMAT_WITH_SOURCES => return read(rest),
             FORMAT_WITH_FEEDS => {
                 let (replicas, writers, holes, keys, lost_log_ends, feeds) = read(rest)?;
-                return Some(Slot { replicas, writers, holes, keys, lost_log_ends, feeds, ..Slot::default() });
+                return Some(Slot {
+                    replicas,
+                    writers,
+                    holes,
+                    keys,
+                    lost_log_ends,
+                    feeds,
+                    ..Slot::default()
+                });
             }
             FORMAT_WITH_KEYS => {
                 let (replicas, writers, holes, keys, lost_log_ends) = read(rest)?;
