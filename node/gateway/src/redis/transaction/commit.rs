@@ -98,7 +98,13 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let key = call.key();
     let may_write = !call.is_read_only();
     let items = [Item::Script(call)];
-    let result = match only_reply(on_copies(&Plan::new(session, &items, start_by), key.as_ref()).await) {
+    let attempt =
+        async |start_by| only_reply(on_copies(&Plan::new(session, &items, start_by), key.as_ref()).await);
+    let mut result = attempt(start_by).await;
+    if result.is_err() {
+        result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+    }
+    let result = match result {
         Ok(frame) => outgoing.publish(session, may_write).await.map(|()| frame),
         Err(error) => Err(error),
     };
