@@ -20,6 +20,7 @@ use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryRoute, RetryStep};
 use anser_proto::{Body, Envelope, Role, Tick};
+use std::mem::take;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -49,17 +50,14 @@ impl Store {
         let mut has_timed_out = false;
         let mut asking_time = timeout;
         let mut is_first_attempt = true;
+        let is_stalled_write = || is_write && self.0.sockets.detector().last_end() > started;
         let mut doubt = Doubt::default();
         loop {
             let jitter = self.0.random.borrow_mut().f64();
             let elapsed = Duration::from_micros(now.since_us(started));
             match driver.next(elapsed, jitter) {
                 // Its client may have given up during the stall. Only a write in doubt needs an answer.
-                RetryStep::Try { retry: false, .. }
-                    if !std::mem::take(&mut is_first_attempt)
-                        && is_write
-                        && self.0.sockets.detector().last_end() > started =>
-                {
+                RetryStep::Try { retry: false, .. } if !take(&mut is_first_attempt) && is_stalled_write() => {
                     return Err(StoreError::WaitedTooLong);
                 }
                 // A repeated pop could take an element that nobody receives.
@@ -97,9 +95,8 @@ impl Store {
                 RetryStep::Reroute(_) => driver.reroute(RetryRoute::unmeasured(1), elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 RetryStep::GiveUp(error) => {
-                    let is_awaited = delivery.is_awaited(driver) && !self.is_removed();
                     let unanswered = || request(rid, issued, true);
-                    let is_awaited = is_awaited
+                    let is_awaited = (delivery.is_awaited(driver) && !self.is_removed())
                         || Box::pin(doubt.is_explained(self, &delivery, &error, elapsed, unanswered)).await;
                     // It may wait for days, while the requests for healthy keys need the admission.
                     admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
