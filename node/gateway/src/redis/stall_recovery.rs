@@ -6,15 +6,14 @@ use super::session::Session;
 use crate::store::StoreError;
 use tokio::time::Instant;
 
-/// These libraries keep their connection open after a command's timeout, so it does not show that they still
-/// wait. They reconnect by themselves. A framework may append its own name.
-const LINGERING_LIBRARIES: [&[u8]; 3] = [b"SE.Redis", b"Lettuce", b"redis-rs"];
+/// This library closes its connection at a command's timeout, so an open one shows that it still waits. Other
+/// libraries and proxies may keep theirs. A framework may append its own name.
+const CLOSING_LIBRARY: &[u8] = b"redis-py";
 
 impl Session {
     /// Whether the client may have given up on a command without closing its connection.
     pub(crate) fn may_give_up_silently(&self) -> bool {
-        let library = &self.client.details().library_name;
-        LINGERING_LIBRARIES.iter().any(|name| library.starts_with(name))
+        !self.client.details().library_name.starts_with(CLOSING_LIBRARY)
     }
 
     /// Returns the latest start of another attempt, if a stall explains the temporary failure of the last.

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 const STALL: Duration = Duration::from_millis(2001);
 const LONG_STALL: Duration = Duration::from_millis(30_001);
+const HANDSHAKE: &str = "CLIENT SETINFO LIB-NAME redis-py\r\n";
 const SET: &str = "SET a 1\r\n";
 const PUT_HEAD: &str = "PUT /v1/kv/default/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\n";
 const GET: &str = "GET /v1/none HTTP/1.1\r\nHost: localhost\r\n\r\n";
@@ -183,25 +184,26 @@ fn redis_input_that_waited_briefly_runs_only_if_its_client_is_connected() {
         let address = serve_redis(store);
         let [mut patient, mut gone] = [(); 2].map(|()| Client::connect(address));
         for client in [&mut patient, &mut gone] {
-            assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
+            assert_eq!(client.ask(HANDSHAKE).await, "+OK\r\n");
         }
-        let [mut queued, mut queued_gone] = [(); 2].map(|()| Client::connect(address));
+        let [mut queued, mut queued_gone, mut hasty] = [(); 3].map(|()| Client::connect(address));
         patient.send(SET);
-        queued.send(SET);
+        queued.send(HANDSHAKE);
+        hasty.send(&format!("{HANDSHAKE}{SET}"));
         // The end lies behind more input than one read takes.
         for client in [&mut gone, &mut queued_gone] {
             client.send(&SET.repeat(2000));
             client.0.shutdown(Shutdown::Write).unwrap();
         }
         fake.stall(STALL);
-        for client in [&mut gone, &mut queued_gone] {
+        for client in [&mut gone, &mut queued_gone, &mut hasty] {
             assert_eq!(client.receive().await, "");
         }
         for client in [&mut patient, &mut queued] {
             assert_eq!(client.receive().await, "+OK\r\n");
             assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
         }
-        assert_eq!(requests(fake), 2);
+        assert_eq!(requests(fake), 1);
     });
 }
 
@@ -209,7 +211,7 @@ fn redis_input_that_waited_briefly_runs_only_if_its_client_is_connected() {
 fn redis_input_that_waited_never_runs_if_its_library_may_have_given_up_silently() {
     run(async |store, fake| {
         let address = serve_redis(store);
-        for (library, expected) in [("SE.Redis", ""), ("Lettuce(spring)", ""), ("redis-py", "+OK\r\n")] {
+        for (library, expected) in [("SE.Redis", ""), ("unknown", ""), ("redis-py(rq)", "+OK\r\n")] {
             let mut client = Client::connect(address);
             assert_eq!(client.ask(&format!("CLIENT SETINFO LIB-NAME {library}\r\n")).await, "+OK\r\n");
             client.send(SET);
@@ -271,6 +273,7 @@ fn request_that_waited_for_admission_starts_only_after_a_brief_stall_for_a_conne
     {
         run(async |store, fake| {
             let mut client = Client::connect(serve_redis(store));
+            assert_eq!(client.ask(HANDSHAKE).await, "+OK\r\n");
             fake.is_holding.set(true);
             client.send("SET a 1\r\nSET b 1\r\nSET c 1\r\nSET d 1\r\nSET e 1\r\n");
             until(|| requests(fake) == store.config().requests_max).await;

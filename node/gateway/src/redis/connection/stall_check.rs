@@ -4,12 +4,14 @@
 //! connection therefore starts nothing, and reads until the input pauses or ends.
 //!
 //! Invariant (I-365): such a command starts only after a brief stall, and only if the input has not ended.
-//! Its client's library must not be known to keep the connection open after a timeout.
+//! Its client's library must be known to close the connection at a timeout, unless it is only connecting.
 
 use super::RedisConnection;
 use crate::metrics::CloseReason;
 use crate::stalls::DEPARTURE_WAIT;
 use anser_proto::Tick;
+use anser_resp::{Decoder, Limits};
+use bytes::Bytes;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -18,6 +20,7 @@ use tokio::time::Instant;
 const CHECK_TIME_MAX: Duration = Duration::from_secs(1);
 /// More than the socket buffers of both ends hold, so a client that sends this much has outlasted the stall.
 const CHECKED_BYTES_MAX: usize = 16 << 20;
+const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 
 /// The wait for the end of the input.
 pub(super) struct StallCheck {
@@ -50,7 +53,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         let detector = self.session.store().sockets().detector();
         let stall_end = detector.last_end();
         if self.closing.is_some()
-            || self.session.may_give_up_silently()
+            || (self.session.may_give_up_silently() && !self.has_only_handshake())
             || self.socket.is_end_known()
             || !detector.was_brief()
         {
@@ -68,4 +71,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.session.waits.restart();
         }
     }
+
+    /// Whether the waiting commands only set up the connection. Its library has not named itself yet then.
+    fn has_only_handshake(&self) -> bool {
+        let is_short = self.socket.input.len() <= HANDSHAKE_BYTES_MAX;
+        if !is_short || !self.pipeline.is_idle() || self.dispatcher.has_command() {
+            return false;
+        }
+        let mut input = self.socket.input.clone();
+        let mut decoder = Decoder::new(Limits::BEFORE_LOGIN);
+        while !input.is_empty() {
+            if !matches!(decoder.decode(&mut input), Ok(Some(arguments)) if is_handshake(&arguments)) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+fn is_handshake(arguments: &[Bytes]) -> bool {
+    let has_word = |position: usize, word: &[u8]| {
+        arguments.get(position).is_some_and(|argument| argument.eq_ignore_ascii_case(word))
+    };
+    has_word(0, b"hello") || has_word(0, b"auth") || (has_word(0, b"client") && has_word(1, b"setinfo"))
 }

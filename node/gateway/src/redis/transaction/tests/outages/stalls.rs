@@ -7,6 +7,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::sleep;
 
 const STALL: Duration = Duration::from_secs(12);
+const HANDSHAKE: &str = "CLIENT SETINFO LIB-NAME redis-py";
 
 /// Commands that each add one item to the list `done`, with their number of replies.
 const WRITES: [(&str, usize); 5] = [
@@ -24,6 +25,7 @@ fn running_write_outlasts_a_brief_stall_and_takes_effect_once() {
     for (onset, writes) in [(Onset::LostRequest, &WRITES[..]), (Onset::LostReply, &[push])] {
         for &(input, replies) in writes {
             run(async |client, other, outage| {
+                client.run(HANDSHAKE).await;
                 client.run("RPUSH waiting job").await;
                 outage.begin(onset, STALL.as_secs());
                 send(client, input).await;
@@ -43,6 +45,7 @@ fn running_write_outlasts_a_brief_stall_and_takes_effect_once() {
 fn running_write_is_not_repeated_for_a_client_that_has_left() {
     for (input, _) in WRITES {
         run(async |client, other, outage| {
+            client.run(HANDSHAKE).await;
             client.run("RPUSH waiting job").await;
             outage.begin(Onset::LostRequest, STALL.as_secs());
             send(client, input).await;
@@ -73,6 +76,7 @@ fn running_write_is_not_repeated_for_a_library_that_gives_up_silently() {
 #[test]
 fn blocked_client_outlasts_a_brief_stall() {
     run(async |worker, other, outage| {
+        worker.run(HANDSHAKE).await;
         send(worker, "BLPOP waiting 0\n").await;
         sleep(Duration::from_secs(1)).await;
         outage.begin(Onset::LostRequest, STALL.as_secs());
@@ -89,6 +93,7 @@ fn running_read_outlasts_only_a_brief_stall() {
         [("GET state\n", STALL, false), ("WATCH state\n", STALL, false), ("GET state\n", 3 * STALL, true)];
     for (input, stall, fails) in table {
         run(async |client, _, outage| {
+            client.run(HANDSHAKE).await;
             outage.begin(Onset::LostRequest, STALL.as_secs());
             send(client, input).await;
             sleep(Duration::from_millis(1)).await;
