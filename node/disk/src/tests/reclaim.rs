@@ -66,6 +66,35 @@ fn low_space_shrinks_the_log_to_its_working_space_without_a_surplus_check() {
 }
 
 #[test]
+fn low_space_keeps_the_log_small_under_writes_that_add_no_data() {
+    /// Half of the space that sled fills before it reuses any.
+    const WRITTEN_BYTES: u64 = 16 << 20;
+    const RECORDS: u64 = 512;
+    let (_guard, dir) = directory();
+    let config = DiskConfig { surplus_check_interval: 10 * WAIT, ..config_for(CommitLog::Sled) };
+    let node = open_with(&dir, &config).unwrap();
+    write_records(&node, RECORDS, WRITTEN_BYTES / RECORDS);
+    node.flush(0, &[("k".to_owned(), noise(0, 1))], RECORDS);
+    let begun = Instant::now();
+    let mut unflushed = Vec::new();
+    while node.trees().log_bytes() > WRITTEN_BYTES * 3 / 4 {
+        assert!(begun.elapsed() < WAIT, "{} bytes are still taken", node.trees().log_bytes());
+        node.handle.reclaim_space();
+        // Each request delays the background work for a moment.
+        std::thread::park_timeout(Duration::from_secs(1));
+        let lsn = RECORDS + 1 + unflushed.len() as u64;
+        node.append(0, lsn, noise(lsn, 100));
+        node.answers.durable(0, lsn);
+        unflushed.push(LogRecord { lsn: Lsn(lsn), bytes: noise(lsn, 100) });
+    }
+    node.close();
+    assert!(!unflushed.is_empty(), "there was nothing to reclaim");
+    let node = open(&dir);
+    assert_eq!(node.recover(0).1, unflushed);
+    node.close();
+}
+
+#[test]
 fn unflushed_records_survive_reclaiming() {
     for commit_log in COMMIT_LOGS {
         let (_guard, dir) = directory();

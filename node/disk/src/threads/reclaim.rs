@@ -68,12 +68,21 @@ fn usage(store: &Store) -> DatabaseUsage {
     DatabaseUsage { file_bytes, live_bytes: store.unflushed_bytes() }
 }
 
+/// Whether the database's file has outgrown sled's first segment. A smaller one is never copied.
+fn has_several_segments(store: &Store) -> bool {
+    let database = store.trees.log.database();
+    database.bytes_on_disk() > database.segment_bytes as u64
+}
+
 /// Whether a copy of the database fits on the disk, and would release more space than it takes.
+///
+/// The space that cleaning needs counts as released. sled fills it before it reuses any, even with writes that
+/// add no data, and would take it from compaction.
 fn is_worth_copying(store: &Store) -> bool {
     let segment_bytes = store.segments().bytes();
     let copy_bytes = segment_bytes / 100 * COPY_SIZE_PERCENT;
-    let database = store.trees.log.database();
-    database.bytes_on_disk() > working_bytes(&database) + 2 * copy_bytes
+    has_several_segments(store)
+        && store.trees.log.database().bytes_on_disk() > 2 * copy_bytes
         && store.has_space_to_copy(copy_bytes)
 }
 
@@ -190,12 +199,10 @@ impl Reclaim {
 
     /// Continues the copy, and installs it once it has caught up. A failed copy does not affect the store.
     fn replace(&mut self, store: &Store, copy: Option<DatabaseCopy>) -> Result<(), StoreError> {
-        let database = store.trees.log.database();
-        if database.bytes_on_disk() <= working_bytes(&database) {
+        if !has_several_segments(store) {
             // The log is in files.
             return Ok(());
         }
-        drop(database);
         let replaced = match continue_copy(store, copy) {
             Ok((copy, true)) => store.replace(copy),
             Ok((copy, false)) => {
