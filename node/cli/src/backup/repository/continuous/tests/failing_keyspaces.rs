@@ -141,7 +141,8 @@ async fn keyspace_that_fails_right_after_a_copy_keeps_its_later_round() {
     next.progress.open_round.as_mut().unwrap().time_ms = 7;
     complete(&mut current, 0).await;
     add_round(&mut next, &scope(), &[0, BANK]).await;
-    add_exact(&mut next, now_ms()).await;
+    let ended_ms = next.clock.next_ms().unwrap();
+    add_exact(&mut next, ended_ms).await;
     add_round(&mut next, &scope(), &[BANK]).await;
     assert_eq!(retained(&repository).await, [1, 2]);
 }
