@@ -44,6 +44,7 @@ CASES = {
         copies.lost_feed,
         undo.deploy,
         undo.drop,
+        undo.interrupted_drop,
         undo.parts,
         undo.unfit_target,
         bank.kills,

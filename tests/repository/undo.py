@@ -64,6 +64,40 @@ def drop(rig: Rig) -> None:
             rig.run(f"access reset {name}")
 
 
+def interrupted_drop(rig: Rig) -> None:
+    """A restore completes the grants of an empty replacement, as a killed one leaves it, and of no other."""
+    other = rig.create_keyspace()
+    names = ("cart", "shop")
+    # What happens to the new keyspace, and the grants that it ends with.
+    cases = [
+        ("", ["cart=write", "shop=write"]),
+        ("backup", ["cart=write", "shop=write"]),
+        ("access grant cart {} write", ["cart=write", "shop=write"]),
+        ("access grant cart {} read", ["cart=read"]),
+        ("put {}/new value", []),
+    ]
+    for step, expected in cases:
+        repository = Repository(rig, rig.in_directory(), rig.create_keyspace())
+        keyspace = repository.keyspace
+        back_up = f"backup --repository {repository.store.url} --keyspace {other} {keyspace}"
+        try:
+            for name in names:
+                rig.run(f"access grant {name} {keyspace} write")
+            rig.run(back_up)
+            restore = repository.line("restore", f"{before(now_ms())} --access --overwrite")
+            rig.run(f"keyspace drop {keyspace} --yes")
+            rig.run(f"keyspace create {keyspace} --feed 1h")
+            rig.wait_serving(keyspace)
+            if step:
+                rig.run(back_up if step == "backup" else step.format(keyspace))
+            rig.run(restore)
+            lines = [line for line in rig.run("access list").splitlines() if keyspace in line]
+            assert [line.replace(f": {keyspace}", "") for line in lines] == expected, (step, lines)
+        finally:
+            for name in names:
+                rig.run(f"access reset {name}")
+
+
 def parts(rig: Rig) -> None:
     """Only all parts together can delete keys."""
     repository = Repository(rig, rig.in_directory(), rig.create_keyspace())

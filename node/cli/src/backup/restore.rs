@@ -69,7 +69,7 @@ Maps, sets, sorted sets and lists need a keyspace where blind writes supersede. 
 linearizable keyspace.
 
 Saved grants and revocations are restored before the keys, with an operator's certificate. No name
-gains access, except to a dropped keyspace that the restore creates again. The operator's own name is
+gains access, except to a new, empty keyspace that replaces a dropped one. The operator's own name is
 left alone. With --keyspace or --prefix, the rules need --access.
 
 A keyspace that holds keys is refused (exit status 5) unless --overwrite is given. That replaces the
@@ -262,7 +262,12 @@ impl RestoreArgs {
             return Ok(AccessReport::skipped(&rules, &reason));
         }
         let operator = operator_name(profile)?;
-        let restore = || access::restore(client, operator.as_deref(), &rules, created);
+        let restore = || async {
+            let replacements = checked.empty_replacements(created).await?;
+            let mut rules = rules.clone();
+            rules.revive_replaced(&replacements);
+            access::restore(client, operator.as_deref(), &rules, &replacements).await
+        };
         checked.patience.retry(is_outage, restore).await.map_err(|failure| {
             let failure = failure.at("cannot restore all grants and revocations");
             failure.and("no key was written; repeat the restore, or pass --no-access")

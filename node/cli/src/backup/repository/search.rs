@@ -45,16 +45,16 @@ impl Repository {
         Ok(None)
     }
 
-    /// The generation and the number of the segment with the newest access rules. `on_damage` gets the
+    /// The generation and the segment with the newest access rules. `on_damage` gets the
     /// damage that may hide newer ones.
     pub async fn find_access(
         &self,
-        on_damage: fn(SegmentError),
-    ) -> Result<Option<(Generation, u64)>, Failure> {
+        mut on_damage: impl FnMut(SegmentError),
+    ) -> Result<Option<(Generation, SavedAccess)>, Failure> {
         let mut newest: Option<(Generation, SavedAccess)> = None;
         for number in self.generations().await?.into_iter().rev() {
             let generation = self.generation(number).await?;
-            let Some(last) = self.last_readable(&generation, on_damage).await? else { continue };
+            let Some(last) = self.last_readable(&generation, &mut on_damage).await? else { continue };
             if let Some(access) = last.progress.access
                 && newest.as_ref().is_none_or(|(_, newest)| newest.time_ms < access.time_ms)
             {
@@ -65,14 +65,14 @@ impl Repository {
                 break;
             }
         }
-        Ok(newest.map(|(generation, access)| (generation, access.segment)))
+        Ok(newest)
     }
 
     /// The last intact preamble of a generation. `on_damage` gets the damage of the later ones.
     pub async fn last_readable(
         &self,
         generation: &Generation,
-        on_damage: fn(SegmentError),
+        mut on_damage: impl FnMut(SegmentError),
     ) -> Result<Option<Preamble>, Failure> {
         for number in generation.segments.keys().rev() {
             match self.preamble(generation, *number).await {

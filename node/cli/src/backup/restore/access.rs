@@ -1,7 +1,7 @@
 //! Restores the grants and revocations of a backup, and reports those that it did not restore.
 //!
-//! Invariant (I-393): a name gains access only to a keyspace that a restore from a repository has created
-//! again in the cluster that dropped it. A revoked name gains none, and the restoring operator loses none.
+//! Invariant (I-393): a name gains access only to the new, empty keyspace that replaces a dropped one in a
+//! restore from a repository. A revoked name gains none, and the restoring operator loses none.
 
 use crate::access::{summary, warn_unconfirmed};
 use crate::backup::format::BackupHeader;
@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 /// The grants and revocations of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SavedRules {
-    /// For a repository, its cluster, in which dropped keyspaces get their grants back.
-    cluster_id: Option<String>,
     /// When they were read from the cluster.
-    time_ms: u64,
+    pub time_ms: u64,
     rights: BTreeMap<CertificateName, Rights>,
+    /// The point's rules for each dropped keyspace whose name these rules give to a newer keyspace.
+    replaced: BTreeMap<KeyspaceName, SavedRules>,
 }
 
 /// What became of the saved rules.
@@ -36,12 +36,12 @@ pub(super) struct AccessReport {
 impl SavedRules {
     pub fn of_header(header: &BackupHeader) -> SavedRules {
         let rights = header.access.iter().map(|(name, rights)| (name.clone(), rights.clone()));
-        SavedRules { cluster_id: None, time_ms: header.started_at_ms, rights: rights.collect() }
+        SavedRules { time_ms: header.started_at_ms, rights: rights.collect(), replaced: BTreeMap::new() }
     }
 
     /// The rules of a repository's segment. `time_ms` is 0 for those that only stand in for newer ones.
     pub fn of_segment(header: &BackupHeader, time_ms: u64) -> SavedRules {
-        SavedRules { cluster_id: Some(header.cluster_id.clone()), time_ms, ..SavedRules::of_header(header) }
+        SavedRules { time_ms, ..SavedRules::of_header(header) }
     }
 
     /// The newest rules that list any name. A writer without an operator's certificate saves none.
@@ -54,6 +54,24 @@ impl SavedRules {
         for (name, permission) in earlier.grants_of(keyspace) {
             if let Some(Rights::Granted(grants)) = self.rights.get_mut(name) {
                 grants.insert(keyspace.clone(), permission);
+            }
+        }
+    }
+
+    /// Keeps the grants of a dropped keyspace whose name is in use again, unless the newer keyspace has other
+    /// grants. An interrupted restore may have created that keyspace.
+    pub fn keep_replaced(&mut self, keyspace: &KeyspaceName, earlier: &SavedRules) {
+        let earlier_grants = earlier.grants_of(keyspace);
+        if self.grants_of(keyspace).iter().all(|grant| earlier_grants.contains(grant)) {
+            self.replaced.insert(keyspace.clone(), earlier.clone());
+        }
+    }
+
+    /// Gives the kept grants to the empty keyspaces that replace dropped ones.
+    pub fn revive_replaced(&mut self, replacements: &[KeyspaceName]) {
+        for keyspace in replacements {
+            if let Some(earlier) = self.replaced.remove(keyspace) {
+                self.revive(keyspace, &earlier);
             }
         }
     }
@@ -94,12 +112,12 @@ impl AccessReport {
 }
 
 /// Restores the rules. `operator` is the name in the client's certificate, if that is an operator's.
-/// `created` are the keyspaces that the restore has created. It can be repeated after any failure.
+/// `replacements` are the empty keyspaces that replace dropped ones. It can be repeated after any failure.
 pub(super) async fn restore(
     client: &Client,
     operator: Option<&str>,
     saved: &SavedRules,
-    created: &[KeyspaceName],
+    replacements: &[KeyspaceName],
 ) -> Result<AccessReport, Failure> {
     let Some(operator) = operator else {
         return Ok(AccessReport::skipped(saved, "that needs an operator's certificate"));
@@ -114,8 +132,8 @@ pub(super) async fn restore(
     };
     let rules = saved.rights.iter().filter(|(name, rights)| obstacle(name, rights).is_none());
     let rules: Vec<_> = rules.map(|(name, rights)| (name.clone(), rights.clone())).collect();
-    if saved.cluster_id == Some(cluster.id.clone()) {
-        grant_again(client, operator, saved, created).await?;
+    for keyspace in replacements {
+        grant_again(client, operator, saved, keyspace).await?;
     }
     let Access { list, unconfirmed, .. } = explain(client, client.restore_access(&rules).await).await?;
     warn_unconfirmed(&unconfirmed);
@@ -139,21 +157,30 @@ pub(super) async fn restore(
     Ok(report)
 }
 
-/// Returns the grants that the cluster discarded when it dropped the `created` keyspaces. Restoring a name's
-/// rules cannot do that, since a name that is already restricted keeps its rights.
+/// Returns the grants that the cluster discarded when it dropped a keyspace. Restoring a name's rules cannot
+/// do that, since a name that is already restricted keeps its rights.
 async fn grant_again(
     client: &Client,
     operator: &str,
     saved: &SavedRules,
-    created: &[KeyspaceName],
+    keyspace: &KeyspaceName,
 ) -> Result<(), Failure> {
     let Access { list, .. } = explain(client, client.access().await).await?;
-    for keyspace in created {
-        for (name, permission) in saved.grants_of(keyspace) {
-            let is_restricted = matches!(list.rights(name.as_str()), Some(Rights::Granted(_)));
-            if is_restricted && name.as_str() != operator {
-                explain(client, client.grant(name, keyspace, permission).await).await?;
-            }
+    let mut missing = saved.grants_of(keyspace);
+    for (name, rights) in list.iter().filter(|(name, _)| name.as_str() != operator) {
+        let Some((_, permission)) = rights.grants().find(|(granted, _)| *granted == keyspace) else {
+            continue;
+        };
+        // No restore has made this grant, so an operator has chosen the access to the new keyspace.
+        if !missing.contains(&(name, permission)) {
+            return Ok(());
+        }
+        missing.retain(|(saved_name, _)| *saved_name != name);
+    }
+    for (name, permission) in missing {
+        let is_restricted = matches!(list.rights(name.as_str()), Some(Rights::Granted(_)));
+        if is_restricted && name.as_str() != operator {
+            explain(client, client.grant(name, keyspace, permission).await).await?;
         }
     }
     Ok(())

@@ -171,13 +171,27 @@ pub(super) fn require_complete(
         if !parts::are_whole(&given) {
             return Err(refusal("only some parts of one backup are given"));
         }
-        let mut points = sources.iter().flat_map(OpenedBackup::points);
-        if points.any(|point| !point.is_complete && *selection.into.as_ref().unwrap_or(&point.name) == *name)
-        {
-            return Err(refusal("its point follows damage or a change of the data centre"));
+        let mut points: Vec<_> = sources.iter().flat_map(OpenedBackup::points).collect();
+        points.retain(|point| *selection.into.as_ref().unwrap_or(&point.name) == *name);
+        if let Some(changed_ms) = points.iter().filter_map(|point| point.site_changed_ms).min() {
+            return Err(refusal_after_site_change(name, changed_ms));
+        }
+        if points.iter().any(|point| !point.is_complete) {
+            return Err(refusal("its point follows damage"));
         }
     }
     Ok(())
+}
+
+/// No later round or generation shows that the writes of the earlier data centre have arrived.
+fn refusal_after_site_change(name: &KeyspaceName, changed_ms: u64) -> Failure {
+    Failure::usage(format!(
+        "the point may lack keys of keyspace {name} that --delete-others would delete, since it follows a change \
+         of the data centre; nothing changed; leave out --delete-others, or pass --before {} for the last round \
+         before that change; to get complete points again, start a new repository once the data centres have \
+         each other's writes",
+        output::utc_ms(changed_ms)
+    ))
 }
 
 /// Why a backup may lack keys that a keyspace had.

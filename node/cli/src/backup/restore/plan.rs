@@ -5,6 +5,7 @@
 use super::fitness::{self, Demand};
 use super::others::{self, KeyLists, OtherKeys};
 use super::parts;
+use super::point::KeyspacePoint;
 use super::record::{self, RestoreRecord};
 use super::report::{KeyspaceChange, Preview};
 use super::selection::KeySelection;
@@ -14,6 +15,7 @@ use super::targets::{self, RestoreTarget, TargetPreparation};
 use crate::backup::contents::BackupContents;
 use crate::bulk::preflight;
 use crate::bulk::saved::SavedKeyspace;
+use crate::definition::KeyspaceSpec;
 use crate::failure::{Failure, FailureKind};
 use crate::patience::{Patience, is_outage};
 use crate::{output, parse};
@@ -218,6 +220,26 @@ impl<'a> CheckedRestore<'a> {
             targets.push(target.map_err(|failure| failure.at(format_args!("keyspace {name}")))?);
         }
         Ok(targets)
+    }
+
+    /// The targets that replace a point's keyspace in the cluster that dropped it, and are empty or just
+    /// `created`. Grants precede keys, so a restore that is killed before its last grant leaves them empty.
+    pub async fn empty_replacements(&self, created: &[KeyspaceName]) -> Result<Vec<KeyspaceName>, Failure> {
+        let cluster_id = self.client.cluster().await?.id;
+        let mut points: Vec<KeyspacePoint> = self.sources.iter().flat_map(OpenedBackup::points).collect();
+        points.retain(|point| point.cluster_id == cluster_id);
+        let mut replacements = Vec::new();
+        for KeyspaceSpec { keyspace, .. } in KeyspaceSpec::all(self.client).await? {
+            let name = keyspace.name;
+            if !points.iter().any(|point| point.name == name && point.id != keyspace.id) {
+                continue;
+            }
+            let level = self.options.consistency;
+            if created.contains(&name) || !targets::holds_keys(self.client, &name, level).await? {
+                replacements.push(name);
+            }
+        }
+        Ok(replacements)
     }
 
     /// The record of this restore into the keyspaces that exist now.

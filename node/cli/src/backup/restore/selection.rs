@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt;
 
 /// The options that select keys.
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(super) struct KeySelection {
     /// Keyspaces to restore [default: all]
     #[arg(long, value_name = "NAME", value_parser = parse::keyspace, value_delimiter = ',')]

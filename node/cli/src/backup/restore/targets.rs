@@ -133,7 +133,7 @@ async fn require_level(client: &Client, name: &KeyspaceName, level: Level) -> Re
     }
 }
 
-async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Result<bool, Failure> {
+pub(super) async fn holds_keys(client: &Client, name: &KeyspaceName, level: Level) -> Result<bool, Failure> {
     let first =
         client.keyspace(name.as_str()).scan().keys_only().all_reachable().level(level).limit(1).next().await;
     Ok(first.transpose().map_err(|error| Failure::from(error).at(format_args!("keyspace {name}")))?.is_some())

@@ -265,8 +265,8 @@ async fn access_rules_outlast_a_writer_that_cannot_read_them() {
     for _ in 0..3 {
         add_round(&mut appender, &restricted, &[0, BANK]).await;
         add_exact(&mut appender, 0).await;
-        let (generation, segment) = repository.find_access(drop).await.unwrap().unwrap();
-        assert_eq!((generation.number, segment), (1, 2));
+        let (generation, access) = repository.find_access(drop).await.unwrap().unwrap();
+        assert_eq!((generation.number, access.segment), (1, 2));
         appender = appender.successor(&restricted);
     }
     assert_eq!(retained(&repository).await, [1, 3]);

@@ -3,7 +3,7 @@
 //! Invariant: a linearizable keyspace is restored to a round only if the user has asked for that.
 
 use super::plan::{KeyspacePoint, RestorePlan};
-use super::rules::SegmentRules;
+use super::rules::{DamagedRules, SegmentRules};
 use super::segments::header_of;
 use crate::backup::format::BackupHeader;
 use crate::backup::repository::search::{
@@ -221,6 +221,7 @@ impl PartSelection {
                 kind: keyspace.kind,
                 point,
                 is_complete: is_complete(keyspace.id),
+                site_changed_ms: self.site_change(&keyspace).map(|change| change.before_ms),
                 cluster_id: plan.header.cluster_id.clone(),
                 id: keyspace.id,
                 part: self.part(),
@@ -259,26 +260,39 @@ impl PartSelection {
         })
     }
 
-    /// The access rules to restore. If none are wanted, the point's rules serve for the report.
-    pub async fn rules(&mut self, options: &SelectionOptions) -> Result<SavedRules, Failure> {
+    /// The access rules to restore. If none are wanted, the point's rules serve for the report. `damaged`
+    /// gets the newer rules that cannot be read.
+    pub async fn rules(
+        &mut self,
+        options: &SelectionOptions,
+        damaged: &mut Vec<DamagedRules>,
+    ) -> Result<SavedRules, Failure> {
         let of_point =
             self.header.as_ref().map(|header| SavedRules::of_segment(header, 0)).unwrap_or_default();
         if !options.needs_access {
             return Ok(of_point);
         }
         let repository = self.survey.repository.clone();
-        let Some(newest) = SegmentRules::newest(&repository, &options.identities).await? else {
+        let Some(newest) = SegmentRules::newest(&repository, &options.identities, damaged).await? else {
             return Ok(of_point);
         };
         let mut dropped = self.keyspaces(options);
-        dropped.retain(|keyspace| newest.lacks(keyspace.id, &keyspace.definition.name));
-        let mut rules = newest.rules;
+        dropped.retain(|keyspace| newest.follows_drop(keyspace.id));
+        let mut rules = newest.rules.clone();
         let access = self.leading().and_then(|(generation, state)| Some((generation, state.access?.segment)));
         if let Some((generation, segment)) = access.filter(|_| !dropped.is_empty()) {
             let listing = self.survey.listing(generation).await?;
-            let earlier = SegmentRules::at(&repository, listing, segment, &options.identities).await?;
+            let earlier =
+                SegmentRules::at(&repository, listing, segment, &options.identities, DamagedRules::warn)
+                    .await?;
             let earlier = earlier.map_or(of_point, |earlier| earlier.rules);
-            dropped.iter().for_each(|keyspace| rules.revive(&keyspace.definition.name, &earlier));
+            for name in dropped.iter().map(|keyspace| &keyspace.definition.name) {
+                if newest.covers(name) {
+                    rules.keep_replaced(name, &earlier);
+                } else {
+                    rules.revive(name, &earlier);
+                }
+            }
         }
         Ok(rules)
     }

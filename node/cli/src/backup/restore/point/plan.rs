@@ -38,8 +38,10 @@ pub struct KeyspacePoint {
     pub point: Point,
     /// Whether the restore has all that was saved of the keyspace for the requested time, in every part.
     pub is_complete: bool,
-    pub(super) cluster_id: String,
-    pub(super) id: KeyspaceId,
+    /// The end of the last round before a change of the data centre that makes the point incomplete.
+    pub site_changed_ms: Option<u64>,
+    pub cluster_id: String,
+    pub id: KeyspaceId,
     pub(super) part: BackupPart,
     pub(super) generation: u64,
     /// Whether the keyspace has no feed, so that its point is a full copy.

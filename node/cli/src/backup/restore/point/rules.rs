@@ -21,15 +21,44 @@ pub(super) struct SegmentRules {
     progress: Progress,
 }
 
+/// Damage that hides newer rules than the restored ones.
+pub(super) struct DamagedRules {
+    /// When the hidden rules were saved; `u64::MAX` if the damage hides that too.
+    pub time_ms: u64,
+    damage: SegmentError,
+}
+
+impl DamagedRules {
+    pub fn statement(&self) -> String {
+        format!(
+            "{}, so only older grants and revocations can be restored, which may admit a name that was revoked \
+             since; check `anser access list`, or pass --no-access",
+            self.damage
+        )
+    }
+
+    pub fn warn(self) {
+        output::note(&format!("warning: {}", self.statement()));
+    }
+}
+
 impl SegmentRules {
+    /// The newest intact rules. `damaged` gets the newer ones.
     pub async fn newest(
         repository: &Repository,
         identities: &[AgeIdentity],
+        damaged: &mut Vec<DamagedRules>,
     ) -> Result<Option<SegmentRules>, Failure> {
-        let Some((generation, last)) = repository.find_access(warn_of_older_access).await? else {
+        let mut undated = Vec::new();
+        let found = repository.find_access(|damage| undated.push(DamagedRules { time_ms: u64::MAX, damage }));
+        let Some((generation, access)) = found.await? else {
+            // No intact segment shows that the writer has ever saved rules.
+            undated.into_iter().for_each(DamagedRules::warn);
             return Ok(None);
         };
-        SegmentRules::at(repository, &generation, last, identities).await
+        damaged.append(&mut undated);
+        let on_damage = |rules: DamagedRules| damaged.push(DamagedRules { time_ms: access.time_ms, ..rules });
+        SegmentRules::at(repository, &generation, access.segment, identities, on_damage).await
     }
 
     /// The last intact rules of a generation, up to the segment `last`.
@@ -38,6 +67,7 @@ impl SegmentRules {
         generation: &Generation,
         last: u64,
         identities: &[AgeIdentity],
+        mut on_damage: impl FnMut(DamagedRules),
     ) -> Result<Option<SegmentRules>, Failure> {
         let mut number = last;
         for _ in 0..ACCESS_SEGMENTS_MAX {
@@ -54,7 +84,7 @@ impl SegmentRules {
                 },
                 Err(SegmentError::Unreadable(failure)) => return Err(failure),
                 Err(damage) => {
-                    warn_of_older_access(damage);
+                    on_damage(DamagedRules { time_ms: u64::MAX, damage });
                     number.saturating_sub(1)
                 }
             };
@@ -65,17 +95,13 @@ impl SegmentRules {
         Ok(None)
     }
 
-    /// Whether these rules are from after a keyspace was dropped. They still cover one that is no longer
-    /// saved, and a new one of the same name.
-    pub fn lacks(&self, id: KeyspaceId, name: &KeyspaceName) -> bool {
-        !self.names.contains(name)
-            && !self.progress.existing.contains(&id)
-            && self.rules.grants_of(name).is_empty()
+    /// Whether these rules are from after a keyspace was dropped, and not just left out of the backup.
+    pub fn follows_drop(&self, id: KeyspaceId) -> bool {
+        !self.progress.existing.contains(&id) && self.progress.keyspaces.iter().all(|known| known.id != id)
     }
-}
 
-fn warn_of_older_access(damage: SegmentError) {
-    output::note(&format!(
-        "warning: {damage}, so older grants and revocations are restored; check `anser access`"
-    ));
+    /// Whether these rules know a keyspace of this name.
+    pub fn covers(&self, name: &KeyspaceName) -> bool {
+        self.names.contains(name) || !self.rules.grants_of(name).is_empty()
+    }
 }

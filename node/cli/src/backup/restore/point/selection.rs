@@ -1,9 +1,11 @@
 //! Selects the points of all parts, verifies them, and chooses again around the damage that it finds.
 //!
-//! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, the restore
-//! ends with a failure. A time is advised only after the choice has been tried with it.
+//! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, or the access
+//! rules of that time are lost, the restore ends with a failure. A time is advised only after the choice has
+//! been tried with it.
 
 use super::part::{PartSelection, SelectedKeyspace, SelectionOptions};
+use super::rules::DamagedRules;
 use super::{OpenedPoint, VerifiedPoints, warnings};
 use crate::backup::repository::Repository;
 use crate::backup::repository::search::{Loss, NoChoice, PointQuery};
@@ -21,6 +23,8 @@ pub struct PointSelection {
     parts: Vec<PartSelection>,
     /// The newest access rules of any part.
     rules: SavedRules,
+    /// Describes the damage to newer rules, if they were saved by the requested time.
+    lost_rules: Option<String>,
 }
 
 impl PointSelection {
@@ -29,7 +33,8 @@ impl PointSelection {
         repositories: Vec<Repository>,
         options: SelectionOptions,
     ) -> Result<PointSelection, Failure> {
-        let mut selection = PointSelection { options, parts: Vec::new(), rules: SavedRules::default() };
+        let mut selection =
+            PointSelection { options, parts: Vec::new(), rules: SavedRules::default(), lost_rules: None };
         for repository in repositories {
             let mut part = PartSelection::open(repository, &selection.options).await?;
             if let Err(reason @ NoChoice::Ambiguous { .. }) = part.choice {
@@ -40,13 +45,27 @@ impl PointSelection {
         }
         selection.require_keyspaces()?;
         selection.require_point().await?;
+        selection.select_rules().await?;
+        Ok(selection)
+    }
+
+    async fn select_rules(&mut self) -> Result<(), Failure> {
         let mut of_parts = Vec::new();
-        for part in &mut selection.parts {
-            let rules = part.rules(&selection.options).await;
+        let mut damaged = Vec::new();
+        for part in &mut self.parts {
+            let rules = part.rules(&self.options, &mut damaged).await;
             of_parts.push(rules.map_err(|failure| failure.at("the newest grants and revocations"))?);
         }
-        selection.rules = SavedRules::newest(of_parts).unwrap_or_default();
-        Ok(selection)
+        // Another part may have newer rules than the damaged ones.
+        let intact_ms = of_parts.iter().map(|rules| rules.time_ms).max().unwrap_or(0);
+        damaged.retain(|rules| rules.time_ms >= intact_ms);
+        // Rules of a later time only cause a warning, so that a time before the damage can be restored.
+        let requested_ms = self.options.query.before_ms.unwrap_or(u64::MAX);
+        let lost = damaged.iter().find(|rules| rules.time_ms <= requested_ms);
+        self.lost_rules = lost.map(DamagedRules::statement);
+        damaged.into_iter().for_each(DamagedRules::warn);
+        self.rules = SavedRules::newest(of_parts).unwrap_or_default();
+        Ok(())
     }
 
     /// Reads every segment that the points need, and prints the warnings about them.
@@ -142,6 +161,7 @@ impl PointSelection {
             let of_part = shortfall_of(part, &self.options)?;
             statements.extend(of_part.into_iter().map(|line| in_part(part, Failure::usage(line)).line));
         }
+        statements.extend(self.lost_rules.clone());
         if statements.is_empty() {
             return Ok(None);
         }

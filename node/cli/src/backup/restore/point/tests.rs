@@ -341,7 +341,9 @@ async fn access_rules_are_sought_before_a_damaged_generation() {
     std::fs::create_dir(&damaged).unwrap();
     std::fs::write(damaged.join("0000000001"), "damaged").unwrap();
     let repository = Repository::open(history.url()).unwrap();
-    assert!(rules::SegmentRules::newest(&repository, &[]).await.unwrap().is_some());
+    let mut damaged = Vec::new();
+    assert!(rules::SegmentRules::newest(&repository, &[], &mut damaged).await.unwrap().is_some());
+    assert_eq!(damaged.len(), 1);
 }
 
 #[test]

@@ -3,6 +3,9 @@
 use super::super::part::{PartSelection, SelectionOptions};
 use super::*;
 use crate::backup::repository::{GAP_MS_MIN, SiteChange};
+use crate::backup::restore::others::require_complete;
+use crate::backup::restore::selection::KeySelection;
+use crate::backup::restore::source::OpenedBackup;
 use anser_client::access::Permission;
 use serde_json::json;
 
@@ -121,6 +124,34 @@ async fn gap_and_change_of_site_cause_warnings() {
     // A point that can lack saved keys allows no deletes.
     for (before_ms, is_complete) in [(3, true), (4, false)] {
         assert_eq!(history.verified(Round, before_ms).await.unwrap().keyspaces()[0].is_complete, is_complete);
+    }
+    let point = history.verified(Round, 4).await.unwrap();
+    let sources = [OpenedBackup::of_point(history.url(), point)];
+    let definitions = &sources[0].header().keyspaces;
+    let summaries = [BackupSummary::default()];
+    let refusal = require_complete(&sources, &summaries, &KeySelection::default(), definitions).unwrap_err();
+    assert!(refusal.line.contains(&format!("--before {}", output::utc_ms(3))), "{refusal}");
+    assert!(refusal.line.contains("new repository"), "{refusal}");
+}
+
+#[tokio::test]
+async fn damaged_rules_of_the_requested_time_fail_a_restore_of_intact_keys() {
+    type Harm = fn(&History);
+    // Each harm, and the earliest time that may include the hidden rules.
+    let cases: [(Harm, u64); 2] = [
+        (|history| history.corrupt_body(4), 4),
+        (|history| std::fs::write(history.path(4), "").unwrap(), u64::MAX),
+    ];
+    for (harm, lost_ms) in cases {
+        let mut history = three_rounds();
+        history.access = serde_json::from_str(r#"{ "thief": "Revoked" }"#).unwrap();
+        // No round needs this segment.
+        history.append(Exact, vec![BatchEnd]);
+        harm(&history);
+        let VerifiedPoints { points, shortfall } = history.select(Round, lost_ms, false).await.unwrap();
+        assert_eq!(points[0].keyspaces()[0].point.ended_ms, 3);
+        assert!(shortfall.unwrap().line.contains("only older grants and revocations"));
+        assert_eq!(history.restore(Round, 3).await, "a=3");
     }
 }
 
