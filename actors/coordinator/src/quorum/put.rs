@@ -352,8 +352,7 @@ impl<M: Minters> PutOperation<M> {
     /// Replaces all attempts with one at the local replica, whose request the caller sends with this header.
     pub fn move_to_local_replica(&mut self, cx: &Cx<'_>) -> RequestHeader {
         let header = self.write.next_header();
-        self.minting.abandon();
-        self.minting.asked(cx.view.config.me, header.attempt, cx.now.tick);
+        self.minting.adopt(cx.view.config.me, header.attempt, cx.now.tick);
         header
     }
 }

@@ -58,6 +58,8 @@ pub(crate) struct Minting {
     /// Index in `order` of the next node to ask.
     next: usize,
     attempts: SmallVec<[MintAttempt; 2]>,
+    /// Whether one of `attempts` only passes on the state that an earlier one has minted.
+    has_adoption: bool,
     /// How long one attempt is awaited before the next node is asked too.
     patience_us: u64,
     /// When to stop waiting for the latest attempt.
@@ -80,6 +82,7 @@ impl Minting {
             is_order_partial: false,
             next: 0,
             attempts: SmallVec::new(),
+            has_adoption: false,
             patience_us: (left_us / MINT_PATIENCE_PARTS).max(MINT_PATIENCE_MS_MIN * 1000),
             move_on_at: None,
             again_at: None,
@@ -192,13 +195,21 @@ impl Minting {
         self.next = 0;
     }
 
+    /// Replaces all attempts with one in which `node` adopts the state that another node has minted.
+    pub fn adopt(&mut self, node: NodeId, attempt: Attempt, now: Tick) {
+        self.abandon();
+        self.asked(node, attempt, now);
+        self.has_adoption = true;
+    }
+
     /// Whether any node may have minted, or still may.
     pub fn may_have_minted(&self) -> bool {
         self.attempts.iter().any(|attempt| attempt.status != MintStatus::Nothing)
     }
 
+    /// Whether several attempts have asked for a mint.
     pub fn has_several_attempts(&self) -> bool {
-        self.attempts.len() > 1
+        self.attempts.len() > 1 + usize::from(self.has_adoption)
     }
 
     /// Whether the latest attempt is pending at a dead node.
