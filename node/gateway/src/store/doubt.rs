@@ -11,8 +11,8 @@ use std::time::Duration;
 
 /// The longest wait of one command for long locks. A large batch gets no further time after 120 s.
 pub(crate) const LONG_LOCK_WAIT_MAX: Duration = Duration::from_secs(150);
-/// A write that has this much of its usual time left is repeated anyway, so its key needs no peek yet.
-const ATTEMPT_TIME_MIN: Duration = Duration::from_millis(500);
+/// The first peek needs this much of the write's usual time. A later reply could make a library resend.
+const PEEK_TIME_MIN: Duration = Duration::from_millis(500);
 
 /// The delays that one request has met.
 #[derive(Default)]
@@ -39,7 +39,7 @@ impl Doubt {
         if store.outwait_stall().await {
             return persistence.is_awaited();
         }
-        if delivery.persistence_time() >= ATTEMPT_TIME_MIN {
+        if !self.was_behind_long_lock && delivery.persistence_time() < PEEK_TIME_MIN {
             return false;
         }
         let ClientRequest::Execute(execute) = request() else { return false };
