@@ -163,12 +163,20 @@ impl BackupScope {
         reasons
     }
 
-    /// Fails if a round could save nothing.
+    /// Fails if a round could save nothing, or if the selection replaces all followed feeds with copies.
     pub fn check_not_empty(&self) -> Result<(), Failure> {
-        if self.ids.iter().any(|id| !self.is_feedless(*id) || self.is_copied(*id)) {
+        let has_feeds = self.ids.iter().any(|id| !self.is_feedless(*id));
+        let has_copies = self.ids.iter().any(|id| self.is_copied(*id));
+        let deselects_feeds = self.saved.keys().any(|id| self.is_followed(*id) && !self.ids.contains(id));
+        if has_feeds || (has_copies && !deselects_feeds) {
             return Ok(());
         }
-        Err(self.omissions().pop().unwrap_or_else(|| Failure::usage("there is no keyspace to back up")))
+        let reason = self.omissions().pop().or_else(|| {
+            let name = &self.header.keyspaces.last()?.name;
+            let line = "the repository follows the feeds of other keyspaces, and no selected one has a feed";
+            Some(Failure::usage(line).and(format!("use another repository, or {}", feed_advice(name))))
+        });
+        Err(reason.unwrap_or_else(|| Failure::usage("there is no keyspace to back up")))
     }
 
     /// Whether a saved keyspace still exists, but is no longer selected.

@@ -106,6 +106,8 @@ async fn loss_of_the_last_feed_stops_no_copy() {
     scope.keep_saved(&appender.progress);
     assert!(scope.is_copied(BANK_ID) && scope.omissions().len() == 1);
     assert_eq!(scope.check_not_empty(), Ok(()));
+    scope.ids.retain(|id| *id == BANK_ID);
+    assert!(scope.check_not_empty().is_err(), "the followed keyspace is no longer selected");
 }
 
 #[tokio::test]
