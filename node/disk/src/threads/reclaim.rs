@@ -76,8 +76,8 @@ fn has_several_segments(store: &Store) -> bool {
 
 /// Whether a copy of the database fits on the disk, and would release more space than it takes.
 ///
-/// The space that cleaning needs counts as released. sled fills it before it reuses any, even with writes that
-/// add no data, and would take it from compaction.
+/// The space that cleaning needs counts as released. sled fills it before it reuses any, even with writes
+/// that add no data, and would take it from compaction.
 fn is_worth_copying(store: &Store) -> bool {
     let segment_bytes = store.segments().bytes();
     let copy_bytes = segment_bytes / 100 * COPY_SIZE_PERCENT;
