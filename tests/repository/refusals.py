@@ -1,6 +1,8 @@
 """Cases in which a command must fail with a clear error, and damage neither repository nor keyspace."""
 
 import json
+import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -196,6 +198,31 @@ def has_status(node_port: int, keyspace: str, status: int) -> bool:
             return bool(response.status == status)
     except HTTPError as error:
         return error.code == status
+
+
+def dropped_keyspace(rig: Rig) -> None:
+    """A named keyspace that is dropped during a run causes a warning, and fails the start of the next run."""
+    repository = filled(rig, rig.in_directory())
+    dropped = rig.create_keyspace(LINEARIZABLE)
+    programs = rig.directory / f"programs-of-{dropped}"
+    programs.mkdir()
+    identity = programs / "identity"
+    back_up = repository.line("backup", f"{dropped} --recipient {create_identity(identity)}")
+    # The writer tries age at its start. The second call encrypts a segment, before the exact point.
+    wrapper = programs / "age"
+    wrapper.write_text(
+        f"""#!/bin/sh
+echo >> {programs}/calls
+[ $(wc -l < {programs}/calls) -ne 2 ] || {rig.cluster.binary} keyspace drop {dropped} --yes >&2 < /dev/null
+exec {shutil.which("age")} "$@"
+"""
+    )
+    wrapper.chmod(0o700)
+    result = rig.attempt(back_up, environment={"PATH": f"{programs}:{os.environ['PATH']}"})
+    assert result.returncode == 0, result.stderr
+    assert f"warning: not backed up: there is no keyspace {dropped}" in result.stderr, result.stderr
+    repository.assert_current(f"--identity {identity}")
+    assert_refused(rig.attempt(back_up), [USAGE], f"there is no keyspace {dropped}")
 
 
 def grants(rig: Rig) -> None:

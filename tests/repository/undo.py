@@ -1,8 +1,25 @@
 """Cases that undo a deploy or a drop in place."""
 
 import json
+import os
+import re
+import shutil
+import subprocess
 
-from rig import LINEARIZABLE, MODES, USAGE, Repository, Rig, assert_equal, assert_refused, before, now_ms
+from servers import wait_for
+
+from rig import (
+    CONFLICT,
+    LINEARIZABLE,
+    MODES,
+    USAGE,
+    Repository,
+    Rig,
+    assert_equal,
+    assert_refused,
+    before,
+    now_ms,
+)
 
 KEYS = 50
 
@@ -96,6 +113,88 @@ def interrupted_drop(rig: Rig) -> None:
         finally:
             for name in names:
                 rig.run(f"access reset {name}")
+
+
+def drop_without_access(rig: Rig) -> None:
+    """A restore that leaves a dropped keyspace without its grants prints the commands that return them."""
+    repository = Repository(rig, rig.in_directory(), rig.create_keyspace())
+    keyspace = repository.keyspace
+    names = ("shop", "thief")
+    try:
+        for name in names:
+            rig.run(f"access grant {name} {keyspace} write")
+        rig.load(keyspace, {"key": "value"})
+        repository.back_up()
+        rig.run(f"keyspace drop {keyspace} --yes")
+        rig.run("access revoke thief")
+        for options in ("", "--access --overwrite"):
+            warnings = rig.attempt(repository.line("restore", options)).stderr
+            commands = re.findall("`anser (access grant [^`]*)`", warnings)
+            assert commands == [f"access grant shop {keyspace} write"], warnings
+        rig.run(commands[0])
+        assert f"shop: {keyspace}=write" in rig.run("access list")
+    finally:
+        for name in names:
+            rig.run(f"access reset {name}")
+
+
+def replaced_target(rig: Rig) -> None:
+    """A restore fails if its keyspace is dropped and created again between two of its writes."""
+    keyspace = rig.create_keyspace()
+    # Random values fill several blocks of the file.
+    rig.load(keyspace, {f"key{index}": os.urandom(50_000).hex() for index in range(KEYS)})
+    file = rig.directory / f"{keyspace}.anser"
+    rig.run(f"backup {file} --keyspace {keyspace}")
+    saved = file.read_bytes()
+    target = rig.create_keyspace()
+    command = [str(rig.cluster.binary), "restore", "-", "--keyspace", keyspace, "--into", target]
+    environment = {**os.environ, **rig.operator}
+    with subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as restore:
+        assert restore.stdin
+        restore.stdin.write(saved[:-1])
+        restore.stdin.flush()
+        wait_for("the restore has written a key", lambda: bool(rig.contents(target)))
+        rig.run(f"keyspace drop {target} --yes")
+        rig.run(f"keyspace create {target}")
+        rig.wait_serving(target)
+        errors = restore.communicate(saved[-1:])[1].decode()
+    assert restore.returncode == CONFLICT and "dropped during the restore" in errors, errors
+
+
+def lost_generation(rig: Rig) -> None:
+    """The loss of a generation, or of its last segment, fails the verification and the undo to its period."""
+    keyspace, *others = (rig.create_keyspace() for _ in range(3))
+    whole = rig.directory / f"generations-of-{keyspace}"
+    times_ms = []
+    # Each keyspace that is left out starts a generation.
+    for index, selected in enumerate([others, others, others[:1], others[:1], []]):
+        rig.load(keyspace, {f"key{index}": "good"})
+        rig.run(f"backup --repository {whole} --keyspace {keyspace} {' '.join(selected)}")
+        times_ms.append(now_ms())
+    rig.run(f"backup --repository {whole} --verify")
+    good = rig.contents(keyspace)
+    second_generation = list(whole.glob("0000000002/*"))
+    end_of_first = max(whole.glob("0000000001/*"))
+    for lost, time_ms in ((second_generation, times_ms[3]), ([end_of_first], times_ms[1])):
+        copy = shutil.copytree(whole, whole.with_suffix(f".{time_ms}"))
+        for segment in lost:
+            os.remove(copy / segment.relative_to(whole))
+        assert_refused(rig.attempt(f"backup --repository {copy} --verify"), [USAGE], "put the originals back")
+        undo = f"restore --repository {copy} --keyspace {keyspace} --overwrite --delete-others --yes"
+        assert_refused(rig.attempt(f"{undo} {before(time_ms)}"), [USAGE], "--before", "nothing changed")
+        assert_equal(rig.contents(keyspace), good)
+        rig.run(undo)
+
+
+def old_copy(rig: Rig) -> None:
+    """The dry run, the question and the undo say that a keyspace without a feed returns to its copy."""
+    repository = Repository(rig, rig.in_directory(), rig.create_keyspace())
+    rig.run(f"keyspace alter {repository.keyspace} --feed off")
+    repository.back_up()
+    for options in ("--dry-run", "", "--yes"):
+        result = rig.attempt(repository.line("restore", f"--overwrite --delete-others {options}"))
+        before_question = result.stderr.partition("Type yes")[0]
+        assert "good writes since that copy are undone" in before_question, result.stderr
 
 
 def parts(rig: Rig) -> None:

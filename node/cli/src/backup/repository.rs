@@ -26,8 +26,8 @@ pub use defect::Defect;
 use object_store::path::Path;
 pub use preamble::Preamble;
 pub use progress::{
-    GAP_MS_MIN, Gap, KeyspaceProgress, OmittedKeyspaces, Point, PointStart, Progress, RepositoryScope,
-    SavedAccess, SegmentKind, SiteChange,
+    GAP_MS_MIN, Gap, KeyspaceProgress, Lineage, OmittedKeyspaces, Point, PointStart, Progress,
+    RepositoryScope, SavedAccess, SegmentKind, SiteChange,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -22,12 +22,14 @@ mod targets;
 use super::contents::BackupContents;
 use crate::access::operator_name;
 use crate::bulk::writer::{BulkKeyspace, BulkWriter, LazyKeyModel};
+use crate::clock::{NodesClock, disagreement, now_ms};
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::patience::is_outage;
 use crate::{ClientArgs, parse};
 use access::{AccessReport, SavedRules};
 use anser_client::{Client, HostProfile, KeyspaceName};
+use anser_model::KeyspaceId;
 use keys::{BackupKeys, RestoreCounts};
 use others::{Deletions, OtherKeys};
 use plan::{CheckedRestore, RestoreOptions};
@@ -38,6 +40,7 @@ pub use record::read_restore_record;
 use report::{Consistency, RestoreReport};
 use selection::KeySelection;
 use source::OpenedBackup;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -114,6 +117,8 @@ pub struct RestoreArgs {
 struct RunningRestore<'a> {
     args: &'a RestoreArgs,
     targets: Vec<Arc<BulkKeyspace>>,
+    /// The IDs of the keyspaces before the first write.
+    keyspace_ids: BTreeMap<KeyspaceName, KeyspaceId>,
     writer: BulkWriter,
     record: RestoreRecord,
     counts: RestoreCounts,
@@ -134,7 +139,14 @@ impl RestoreArgs {
 
     async fn restore_repository(&self, url: &str) -> Result<(), Failure> {
         let unchanged = |failure: Failure| failure.and("nothing changed");
+        // Any other time can be selected, or refused, without a cluster.
+        let mut clock = NodesClock::default();
+        if self.point.is_relative() {
+            let sample = async |client: &Client, _: &HostProfile| Ok(NodesClock::sample(client).await);
+            clock = self.client.within(self.options.timeout).run_as_operator(sample).await?;
+        }
         let request = PointRequest {
+            clock,
             keyspaces: &self.selection.keyspace,
             needs_access: self.reason_to_skip_access().is_none(),
             overwrites: self.options.overwrite,
@@ -143,7 +155,8 @@ impl RestoreArgs {
         let selected = self.point.select(url, request).await.map_err(unchanged)?;
         let restore = async |client: &Client, profile: &HostProfile| {
             let started = Instant::now();
-            let VerifiedPoints { points, shortfall } = selected.verify().await.map_err(unchanged)?;
+            let clock = compare_clocks(client).await;
+            let VerifiedPoints { points, shortfall } = selected.verify(clock).await.map_err(unchanged)?;
             let sources: Vec<_> =
                 points.into_iter().map(|point| OpenedBackup::of_point(url, point)).collect();
             self.check_origins(&sources)?;
@@ -164,6 +177,7 @@ impl RestoreArgs {
         self.check_origins(&sources)?;
         let restore = async |client: &Client, profile: &HostProfile| {
             let started = Instant::now();
+            compare_clocks(client).await;
             for source in &mut sources {
                 let verified = source.verify().await;
                 verified.map_err(|failure| failure.at(source.path.display()).and("nothing changed"))?;
@@ -201,22 +215,30 @@ impl RestoreArgs {
         if self.options.dry_run {
             checked.warn_of_omissions();
             checked.preview().print(self.client.json)?;
+            checked.warn_of_copies();
             return checked.refusal.or(shortfall).map_or(Ok(()), Err);
         }
         if let Some(refusal) = checked.refusal {
             return Err(refusal);
         }
-        if self.options.delete_others && !self.yes {
+        let asks = self.options.delete_others && !self.yes;
+        if asks {
             checked.preview().lines().iter().for_each(|line| output::note(line));
+        }
+        checked.warn_of_copies();
+        if asks {
             others::confirm().await?;
         }
         let targets = checked.prepare_targets().await?;
         let created = targets.iter().filter(|target| target.is_created);
         let created: Vec<KeyspaceName> = created.map(|target| target.name.clone()).collect();
+        let keyspace_ids = checked.keyspace_ids().await?;
         let access = self.restore_access(client, profile, &checked, &created).await?;
+        self.advise_grants(client, &checked, &created).await;
         let mut running = RunningRestore {
             args: self,
             targets: self.open_targets(client, &targets, &checked),
+            keyspace_ids,
             record: checked.open_record().await?,
             writer: BulkWriter::new(self.concurrency)?,
             counts: RestoreCounts::default(),
@@ -274,6 +296,18 @@ impl RestoreArgs {
         })
     }
 
+    /// Names the saved grants that the new keyspaces still lack.
+    async fn advise_grants(&self, client: &Client, checked: &CheckedRestore<'_>, created: &[KeyspaceName]) {
+        let Some(rules) = SavedRules::newest(checked.sources.iter().map(OpenedBackup::rules)) else { return };
+        if self.no_access || self.selection.into.is_some() {
+            return;
+        }
+        // A failure costs only the advice.
+        let replacements = checked.replacements().await.unwrap_or_default();
+        let keyspaces = replacements.into_iter().chain(created.iter().cloned()).collect();
+        access::advise_grants(client, &rules, &keyspaces).await;
+    }
+
     fn open_targets(
         &self,
         client: &Client,
@@ -287,6 +321,7 @@ impl RestoreArgs {
                 keyspace: self.options.keyspace(client, &target.name),
                 name: target.name.clone(),
                 may_hold_keys: self.options.overwrite || may_overlap,
+                clock: NodesClock::of(client),
                 retries: true,
                 patience: Some(Arc::clone(&checked.patience)),
                 model: LazyKeyModel::Known(target.model),
@@ -296,15 +331,25 @@ impl RestoreArgs {
     }
 }
 
+/// Samples the nodes' clock, and warns if this machine's differs, since `--before` may have been read from it.
+async fn compare_clocks(client: &Client) -> NodesClock {
+    let clock = NodesClock::sample(client).await;
+    if let Some(difference) = disagreement(now_ms(), clock.now_ms()) {
+        output::note(&format!("warning: {difference}; durations, ages and expiry follow the nodes' clock"));
+    }
+    clock
+}
+
 impl RunningRestore<'_> {
     /// Deletes come last, so that an interrupted restore has removed nothing that it has not replaced.
     async fn write_and_delete(&mut self, checked: &mut CheckedRestore<'_>) -> Result<(), Failure> {
         let mut result = self.write(checked).await;
         if let (Ok(()), Some(others)) = (&result, checked.others.take()) {
             self.record.save(false);
+            checked.require_same_targets(&self.keyspace_ids).await?;
             result = self.delete(others).await;
         }
-        let Err(failure) = result else { return Ok(()) };
+        let Err(failure) = result else { return checked.require_same_targets(&self.keyspace_ids).await };
         if checked.only_compares {
             let is_changed = matches!(failure.kind, FailureKind::Missing | FailureKind::Conflict);
             let kind = if is_changed { FailureKind::Conflict } else { failure.kind };

@@ -5,7 +5,7 @@
 
 use super::saved::Piece;
 use super::siblings::KeyModel;
-use crate::clock::now_ms;
+use crate::clock::NodesClock;
 use crate::failure::{Failure, FailureKind};
 use anser_client::types::StoredCollection;
 use anser_client::{Error, Key, KeyspaceHandle, Revision};
@@ -19,10 +19,11 @@ pub(super) async fn replace(
     collection: &StoredCollection,
     saved: Option<Revision>,
     piece: Option<Piece>,
+    clock: NodesClock,
 ) -> Result<(), Error> {
     if let Some(Piece { offset: offset @ 1.., .. }) = piece {
         let extended = keyspace.extend_collection(key, collection, offset).await;
-        let is_expired = collection.expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms());
+        let is_expired = collection.expires_at_ms.is_some_and(|at_ms| at_ms <= clock.now_ms());
         return if is_expired { Ok(()) } else { extended };
     }
     match model {

@@ -25,6 +25,7 @@ mod tests;
 use super::preflight::require_keyspace;
 use super::siblings;
 use super::writer::{BulkKeyspace, BulkWriter, LazyKeyModel};
+use crate::clock::NodesClock;
 use crate::failure::{Failure, FailureKind};
 use crate::output::{self, progress};
 use crate::{ClientArgs, parse};
@@ -232,6 +233,7 @@ impl LoadArgs {
         let target = BulkKeyspace {
             keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
             name: self.keyspace.clone(),
+            clock: NodesClock::of(client),
             may_hold_keys: true,
             retries: false,
             patience: None,

@@ -42,7 +42,7 @@ pub(super) fn append(progress: &Progress, encoded: Vec<u8>) -> postcard::Result<
         gaps: progress.gaps.clone(),
         keyspaces: keyspaces.collect(),
     };
-    postcard::to_extend(&annex, encoded)
+    postcard::to_extend(&(annex, progress.lineage), encoded)
 }
 
 /// Completes `progress` from the bytes that follow its preamble.
@@ -55,7 +55,11 @@ pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect>
         Some(&VERSION) => {}
         Some(&version) => return Err(Defect::Version(version)),
     }
-    let annex: Annex = postcard::from_bytes(bytes).map_err(|_| Defect::Corrupt)?;
+    let (annex, rest) = postcard::take_from_bytes::<Annex>(bytes).map_err(|_| Defect::Corrupt)?;
+    // The lineage is a part of its own, which a segment may lack.
+    if !rest.is_empty() {
+        progress.lineage = postcard::from_bytes(rest).map_err(|_| Defect::Corrupt)?;
+    }
     if annex.keyspaces.len() != progress.keyspaces.len() {
         return Err(Defect::Corrupt);
     }

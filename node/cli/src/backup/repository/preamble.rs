@@ -12,7 +12,7 @@
 use super::age::{self, AgeIdentity};
 use super::annex;
 use super::defect::Defect;
-use super::progress::{OmittedKeyspaces, Progress, SegmentKind};
+use super::progress::{Lineage, OmittedKeyspaces, Progress, SegmentKind};
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
 use anser_model::{KeyspaceId, KeyspaceName};
@@ -109,7 +109,19 @@ impl Preamble {
 
     /// The origin of the next generation.
     pub fn next_origin(&self) -> Preamble {
-        Preamble::origin(self.cluster_id.clone(), self.part, self.generation + 1)
+        let mut origin = Preamble::origin(self.cluster_id.clone(), self.part, self.generation + 1);
+        origin.progress.lineage = Some(self.as_predecessor());
+        origin
+    }
+
+    /// The record of a generation that ends with this segment, for its successor.
+    pub fn as_predecessor(&self) -> Lineage {
+        Lineage {
+            generation: self.generation,
+            last_segment: self.number,
+            last_ms: self.time_ms,
+            keep_for_ms: None,
+        }
     }
 
     /// A copy that is numbered and linked as the next segment.

@@ -49,6 +49,20 @@ pub struct Progress {
     /// The longest gaps between the generation's rounds, oldest first.
     #[serde(skip)]
     pub gaps: Vec<Gap>,
+    /// `None` in the first generation, and in one that release 0.6.0 has written to.
+    #[serde(skip)]
+    pub lineage: Option<Lineage>,
+}
+
+/// What a generation records so that the loss of an older one shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lineage {
+    /// The generation that it replaces, and the number and the time of that one's last segment.
+    pub generation: u64,
+    pub last_segment: u64,
+    pub last_ms: u64,
+    /// The shortest `--keep-for` of its own writers.
+    pub keep_for_ms: Option<u64>,
 }
 
 /// Which of the selected keyspaces a repository holds. Its first writer decides that.

@@ -2,6 +2,7 @@
 //!
 //! A restore takes a [`Survey`] of the generations, and [`choose`]s among them.
 
+mod absence;
 mod choice;
 #[cfg(test)]
 mod properties;
@@ -9,6 +10,7 @@ mod survey;
 
 use super::{Defect, Generation, Preamble, Repository, SavedAccess, SegmentError};
 use crate::failure::Failure;
+pub use absence::Absence;
 pub use choice::{
     CLOCK_STEP_MS_MAX, Choice, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint, choose,
     end_ms, last_point,
@@ -16,6 +18,12 @@ pub use choice::{
 pub use survey::{Damage, Survey};
 
 impl Repository {
+    /// The generations after the oldest one that are missing, and those that lack their last segments.
+    pub async fn absences(&self) -> Result<Vec<Absence>, Failure> {
+        let views = Survey::open(self.clone()).await?.views(PointQuery::default()).await?;
+        Ok(views.iter().filter_map(|view| view.absence).collect())
+    }
+
     /// The latest `--before` that restores some keyspace, and needs none of these damaged segments. Each is
     /// given by its generation and its number. `None` if there is no such time.
     pub async fn intact_until(&self, damaged: &[(u64, u64)]) -> Result<Option<u64>, Failure> {

@@ -105,7 +105,7 @@ fn with_annex(annex: &[u8]) -> Result<Preamble, Defect> {
 
 #[tokio::test]
 async fn annex_has_its_golden_bytes() {
-    let annex = golden("annex");
+    let annex = [golden("annex"), golden("lineage")].concat();
     let mut preamble = Preamble { is_encrypted: false, ..with_annex(&annex).unwrap() };
     let mut expected = with_annex(&[]).unwrap().progress;
     let name = anser_model::KeyspaceName::default();
@@ -113,6 +113,7 @@ async fn annex_has_its_golden_bytes() {
     expected.omitted = OmittedKeyspaces::seal(&[(KeyspaceId(34), name.clone())], &[]).await.unwrap();
     expected.existing = vec![KeyspaceId(38)];
     expected.gaps = vec![Gap { from_ms: 35, to_ms: 36 }];
+    expected.lineage = Some(Lineage { generation: 39, last_segment: 40, last_ms: 41, keep_for_ms: Some(42) });
     expected.keyspaces[0].is_copied = true;
     expected.keyspaces[0].site_change = Some(SiteChange { from: Some("dc".to_owned()), before_ms: 37 });
     assert_eq!(preamble.progress, expected);
@@ -136,10 +137,11 @@ fn copy_outlasts_a_writer_that_drops_the_annex() {
 
 #[test]
 fn annex_can_be_extended_but_not_truncated() {
-    let annex = golden("annex");
+    let annex = [golden("annex"), golden("lineage")].concat();
+    assert_eq!(with_annex(&golden("annex")).unwrap().progress.lineage, None);
     assert_eq!(with_annex(&[&annex, b"later".as_slice()].concat()).unwrap().progress.gaps.len(), 1);
     assert_eq!(with_annex(&[2]), Err(Defect::Version(2)));
-    for end in 1..annex.len() {
+    for end in (1..annex.len()).filter(|end| *end != golden("annex").len()) {
         assert_eq!(with_annex(&annex[..end]), Err(Defect::Corrupt), "{end}");
     }
 }

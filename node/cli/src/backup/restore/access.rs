@@ -12,7 +12,7 @@ use crate::ring_error::explain;
 use anser_client::access::{Access, CertificateName, Permission, Rights};
 use anser_client::{Client, KeyspaceName};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The grants and revocations of a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -184,6 +184,32 @@ async fn grant_again(
         }
     }
     Ok(())
+}
+
+/// Names the commands that return the saved grants which these new keyspaces lack. A repeated restore cannot
+/// do that, since the keyspaces then hold keys.
+pub(super) async fn advise_grants(client: &Client, saved: &SavedRules, keyspaces: &BTreeSet<KeyspaceName>) {
+    if keyspaces.is_empty() {
+        return;
+    }
+    // Only an operator can read the rules, or grant anything.
+    let Ok(Access { list, .. }) = client.access().await else { return };
+    for keyspace in keyspaces {
+        let lacks_grant = |name: &CertificateName| matches!(list.rights(name.as_str()), Some(Rights::Granted(grants)) if !grants.contains_key(keyspace));
+        let mut commands = Vec::new();
+        for (name, permission) in saved.replaced.get(keyspace).unwrap_or(saved).grants_of(keyspace) {
+            if lacks_grant(name) {
+                commands.push(format!("`anser access grant {name} {keyspace} {}`", permission.name()));
+            }
+        }
+        if !commands.is_empty() {
+            output::note(&format!(
+                "warning: keyspace {keyspace} lacks saved grants, which repeating the restore with --access does \
+                 not return; to return them, run {}",
+                commands.join(" and ")
+            ));
+        }
+    }
 }
 
 /// Why a name has other rights than the saved ones that the ring has accepted.

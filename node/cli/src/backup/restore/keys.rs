@@ -6,7 +6,6 @@ use crate::backup::format::BackupBatches;
 use crate::bulk::saved::SavedKey;
 use crate::bulk::siblings::{self, KeyModel};
 use crate::bulk::writer::{BulkJob, BulkKeyspace, JobError, JobOutcome, JobSource};
-use crate::clock::now_ms;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use indicatif::ProgressBar;
@@ -127,7 +126,7 @@ impl BackupKeys<'_> {
                 Some(KeyModel::Register) | None => {}
             }
         }
-        let has_passed = |time: Option<u64>| time.is_some_and(|at_ms| at_ms <= now_ms());
+        let has_passed = |time: Option<u64>| time.is_some_and(|at_ms| at_ms <= target.clock.now_ms());
         let is_expired = match saved.collections.first() {
             Some(collection) => has_passed(collection.expires_at_ms),
             None => saved.versions.iter().all(|version| has_passed(version.expires_at_ms)),

@@ -177,7 +177,7 @@ pub(super) fn require_complete(
             return Err(refusal_after_site_change(name, changed_ms));
         }
         if points.iter().any(|point| !point.is_complete) {
-            return Err(refusal("its point follows damage"));
+            return Err(refusal("later points of that time are damaged or missing"));
         }
     }
     Ok(())

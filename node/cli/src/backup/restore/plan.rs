@@ -15,11 +15,15 @@ use super::targets::{self, RestoreTarget, TargetPreparation};
 use crate::backup::contents::BackupContents;
 use crate::bulk::preflight;
 use crate::bulk::saved::SavedKeyspace;
+use crate::clock::NodesClock;
 use crate::definition::KeyspaceSpec;
 use crate::failure::{Failure, FailureKind};
 use crate::patience::{Patience, is_outage};
+use crate::ring_error::explain;
 use crate::{output, parse};
 use anser_client::{Client, KeyspaceHandle, KeyspaceName, Level};
+use anser_model::KeyspaceId;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -183,6 +187,14 @@ impl<'a> CheckedRestore<'a> {
         self.survey.iter().flat_map(|survey| &survey.summaries).for_each(BackupContents::warn_of_omissions);
     }
 
+    /// Warns of the copies that replace live keys.
+    pub fn warn_of_copies(&self) {
+        let points = self.sources.iter().flat_map(OpenedBackup::points).filter(|_| self.options.overwrite);
+        for warning in points.filter_map(|point| point.copy_warning(self.options.delete_others)) {
+            output::note(&warning);
+        }
+    }
+
     /// What the restore would do. The counts are exact only after a survey.
     pub fn preview(&self) -> Preview<'_> {
         let deleted = |index| self.others.as_ref().and_then(|others| others.counts.get(index)).copied();
@@ -198,7 +210,7 @@ impl<'a> CheckedRestore<'a> {
             });
         }
         let consistency = self.survey.as_ref().map(|survey| survey.consistency.clone()).unwrap_or_default();
-        Preview { sources: &self.sources, consistency, changes }
+        Preview { sources: &self.sources, consistency, changes, now_ms: NodesClock::of(self.client).now_ms() }
     }
 
     /// Makes the first change: creates the missing keyspaces.
@@ -222,20 +234,58 @@ impl<'a> CheckedRestore<'a> {
         Ok(targets)
     }
 
-    /// The targets that replace a point's keyspace in the cluster that dropped it, and are empty or just
-    /// `created`. Grants precede keys, so a restore that is killed before its last grant leaves them empty.
+    /// The IDs that the cluster's keyspaces have now.
+    pub async fn keyspace_ids(&self) -> Result<BTreeMap<KeyspaceName, KeyspaceId>, Failure> {
+        let fetch = || async { explain(self.client, self.client.newest_ring().await).await };
+        let ring = self.patience.retry(is_outage, fetch).await?;
+        Ok(ring.keyspaces().into_iter().map(|(keyspace, _)| (keyspace.name, keyspace.id)).collect())
+    }
+
+    /// Fails if a target no longer has its `earlier` ID. Requests name only the keyspace, so they continue in a
+    /// new one of that name.
+    pub async fn require_same_targets(
+        &self,
+        earlier: &BTreeMap<KeyspaceName, KeyspaceId>,
+    ) -> Result<(), Failure> {
+        let present = self.keyspace_ids().await.map_err(|failure| {
+            failure
+                .at("cannot confirm that the keyspaces still exist")
+                .and("repeat the restore with --overwrite")
+        })?;
+        for SavedKeyspace { name, .. } in &self.definitions {
+            if present.get(name).is_none_or(|id| earlier.get(name) != Some(id)) {
+                let line = format!(
+                    "keyspace {name} was dropped during the restore, with the keys that were written until then; \
+                     stop whatever drops it, and repeat the restore with --overwrite"
+                );
+                return Err(Failure::new(FailureKind::Conflict, line));
+            }
+        }
+        Ok(())
+    }
+
+    /// The replacements that are empty or just `created`. Grants precede keys, so a restore that is killed
+    /// before its last grant leaves them empty.
     pub async fn empty_replacements(&self, created: &[KeyspaceName]) -> Result<Vec<KeyspaceName>, Failure> {
+        let level = self.options.consistency;
+        let mut empty = Vec::new();
+        for name in self.replacements().await? {
+            if created.contains(&name) || !targets::holds_keys(self.client, &name, level).await? {
+                empty.push(name);
+            }
+        }
+        Ok(empty)
+    }
+
+    /// The keyspaces that replace a point's keyspace in the cluster that dropped it.
+    pub async fn replacements(&self) -> Result<Vec<KeyspaceName>, Failure> {
         let cluster_id = self.client.cluster().await?.id;
         let mut points: Vec<KeyspacePoint> = self.sources.iter().flat_map(OpenedBackup::points).collect();
         points.retain(|point| point.cluster_id == cluster_id);
         let mut replacements = Vec::new();
         for KeyspaceSpec { keyspace, .. } in KeyspaceSpec::all(self.client).await? {
             let name = keyspace.name;
-            if !points.iter().any(|point| point.name == name && point.id != keyspace.id) {
-                continue;
-            }
-            let level = self.options.consistency;
-            if created.contains(&name) || !targets::holds_keys(self.client, &name, level).await? {
+            if points.iter().any(|point| point.name == name && point.id != keyspace.id) {
                 replacements.push(name);
             }
         }

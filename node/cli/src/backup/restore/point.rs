@@ -26,9 +26,9 @@ use crate::backup::format::{BackupBatches, BackupHeader};
 use crate::backup::repository::search::PointQuery;
 use crate::backup::repository::{AgeIdentity, Repository};
 use crate::bulk::saved::BackupPart;
-use crate::clock::now_ms;
+use crate::clock::{NodesClock, now_ms};
 use crate::failure::Failure;
-use crate::output::{self, progress};
+use crate::output::progress;
 use crate::parse;
 use anser_client::KeyspaceName;
 use events::EventReader;
@@ -57,7 +57,7 @@ pub(super) struct PointArgs {
     /// Restore the last point that ended by this time: RFC 3339, Unix milliseconds, or a duration ago
     /// [default: the newest]
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "files")]
-    before: Option<u64>,
+    before: Option<RequestedTime>,
     /// The generation to restore, where a wrong clock has made two of them claim the time
     #[arg(long, value_name = "N", conflicts_with = "files")]
     generation: Option<u64>,
@@ -76,6 +76,14 @@ pub(super) struct PointArgs {
     scratch: Option<PathBuf>,
 }
 
+/// The value of `--before`, as Unix time in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RequestedTime {
+    Absolute(u64),
+    /// A duration before the start of the command, by this machine's clock.
+    Relative(u64),
+}
+
 /// What the other options of a restore ask of a repository.
 #[derive(Clone, Copy)]
 pub(super) struct PointRequest<'a> {
@@ -86,6 +94,8 @@ pub(super) struct PointRequest<'a> {
     pub overwrites: bool,
     /// How long a failing request is repeated.
     pub retry_for: Duration,
+    /// Dates a relative time.
+    pub clock: NodesClock,
 }
 
 /// The points of a restore, after the first pass.
@@ -104,28 +114,31 @@ pub(super) struct OpenedPoint {
 }
 
 impl PointArgs {
+    /// Whether the selection needs the nodes' clock.
+    pub fn is_relative(&self) -> bool {
+        matches!(self.before, Some(RequestedTime::Relative(_)))
+    }
+
     /// Selects the points in each part, without verifying them.
     pub async fn select(&self, url: &str, request: PointRequest<'_>) -> Result<PointSelection, Failure> {
-        // Not a refusal, since the writer's clock may have been ahead.
-        if self.before.is_some_and(|before_ms| before_ms > now_ms()) {
-            let now = output::utc_ms(now_ms());
-            output::note(&format!(
-                "warning: --before is in the future, as it is now {now}; check its time zone"
-            ));
-        }
+        let before_ms = self.before.map(|time| match time {
+            RequestedTime::Absolute(time_ms) => time_ms,
+            RequestedTime::Relative(local_ms) => request.clock.convert_ms(local_ms),
+        });
         let identities = AgeIdentity::read_all(&self.identity)?;
         let parts = self.parts(Repository::open(url)?.retrying_for(request.retry_for)).await?;
         if self.generation.is_some() && parts.len() > 1 {
             return Err(Failure::usage("each part has its own generations; select one part with --part"));
         }
         let options = part::SelectionOptions {
-            query: PointQuery { before_ms: self.before, generation: self.generation },
+            query: PointQuery { before_ms, generation: self.generation },
             per_key: self.per_key,
             keyspaces: request.keyspaces.to_vec(),
             identities,
             needs_access: request.needs_access,
             overwrites: request.overwrites,
             scratch: self.scratch(),
+            clock: request.clock,
         };
         Box::pin(PointSelection::open(parts, options)).await
     }
@@ -208,16 +221,18 @@ impl OpenedPoint {
 }
 
 /// Parses a time in RFC 3339 or in Unix milliseconds, or a duration before now.
-fn parse_time(text: &str) -> Result<u64, String> {
+fn parse_time(text: &str) -> Result<RequestedTime, String> {
     if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
-        return Ok(u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0));
+        let time_ms = u64::try_from(time.unix_timestamp_nanos() / 1_000_000).unwrap_or(0);
+        return Ok(RequestedTime::Absolute(time_ms));
     }
     if text.len() == UNIX_MS_DIGITS
         && let Ok(time_ms) = text.parse::<u64>()
     {
-        return Ok(time_ms);
+        return Ok(RequestedTime::Absolute(time_ms));
     }
     let expected = "expected a time with its zone, such as 2026-05-01T12:30:00Z, or a duration, such as 15m";
     let ago = anser_node::duration::parse(text).map_err(|_| expected.to_owned())?;
-    Ok(now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)))
+    let ago_ms = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+    Ok(RequestedTime::Relative(now_ms().saturating_sub(ago_ms)))
 }

@@ -7,7 +7,6 @@ use super::source::OpenedBackup;
 use crate::backup::format::BackupSummary;
 use crate::bulk::saved::SavedKeyspace;
 use crate::bulk::siblings;
-use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::output;
 use anser_client::KeyspaceName;
@@ -29,6 +28,8 @@ pub(super) struct Preview<'a> {
     pub sources: &'a [OpenedBackup],
     pub consistency: Consistency,
     pub changes: Vec<KeyspaceChange>,
+    /// The nodes' time.
+    pub now_ms: u64,
 }
 
 /// What a restore has done.
@@ -50,7 +51,7 @@ impl Preview<'_> {
         let mut lines = Vec::new();
         for file in self.sources.iter().filter(|source| source.is_file()) {
             let started_ms = file.header().started_at_ms;
-            let age = HumanDuration(Duration::from_millis(now_ms().saturating_sub(started_ms)));
+            let age = HumanDuration(Duration::from_millis(self.now_ms.saturating_sub(started_ms)));
             let time = output::utc_ms(started_ms);
             lines.push(format!(
                 "{}: backup of {time}, {age} old, consistent per key unless it is a snapshot",
@@ -74,7 +75,7 @@ impl Preview<'_> {
         }
         let file = |source: &OpenedBackup| {
             let started_ms = source.header().started_at_ms;
-            let age_ms = now_ms().saturating_sub(started_ms);
+            let age_ms = self.now_ms.saturating_sub(started_ms);
             json!({ "file": source.path.to_string_lossy(), "started_ms": started_ms, "age_ms": age_ms })
         };
         let keyspace = |change: &KeyspaceChange| json!({ "name": change.name.as_str(), "restored": change.written, "deleted": change.deleted });

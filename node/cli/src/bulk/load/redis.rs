@@ -27,6 +27,7 @@ mod url;
 use crate::bulk::preflight::{definitions, no_keyspace, require_keyspace};
 use crate::bulk::siblings::KeyModel;
 use crate::bulk::writer::{BulkKeyspace, BulkWriter, LazyKeyModel};
+use crate::clock::NodesClock;
 use crate::failure::{Failure, FailureKind};
 use crate::{ClientArgs, output};
 use anser_client::{Client, KeyspaceName, Level};
@@ -102,6 +103,7 @@ impl RedisLoad<'_> {
         Ok(Arc::new(BulkKeyspace {
             keyspace: keyspace.with_timeout(self.timeout).with_ttl(self.ttl),
             name: self.keyspace.clone(),
+            clock: NodesClock::of(client),
             may_hold_keys: true,
             retries: true,
             patience: None,

@@ -105,7 +105,7 @@ impl BulkAction {
             BulkAction::StoreIfDifferent { content, unchanged } => {
                 // Only the write reports the values that a collection hides.
                 let is_whole = !matches!(content, Content::Collection { hidden: 1.., .. });
-                if is_whole && verify::check_exactly(&target.keyspace, key, &content).await.is_ok() {
+                if is_whole && verify::check_exactly(target, key, &content).await.is_ok() {
                     unchanged.fetch_add(1, Ordering::Relaxed);
                     return Ok(());
                 }
@@ -116,7 +116,7 @@ impl BulkAction {
             }
             BulkAction::DeleteIfOlder { time_ms } => Ok(delete::if_older(target, key, time_ms).await?),
             BulkAction::Verify { content, expiry_tolerance_ms } => {
-                Ok(verify::check(&target.keyspace, key, content, expiry_tolerance_ms).await?)
+                Ok(verify::check(target, key, content, expiry_tolerance_ms).await?)
             }
         }
     }

@@ -5,6 +5,7 @@ use crate::bulk::collections;
 use crate::bulk::preflight::{definitions, no_keyspace};
 use crate::bulk::saved::is_stream;
 use crate::bulk::siblings::{self, KeyModel};
+use crate::clock::NodesClock;
 use crate::failure::{Failure, FailureKind};
 use crate::patience::Patience;
 use anser_client::{Client, Error, ErrorKind, Key, KeyspaceHandle, KeyspaceName, Revision, StoredValue};
@@ -24,6 +25,8 @@ pub(crate) struct BulkKeyspace {
     /// Has the level, timeout and TTL of the command.
     pub keyspace: KeyspaceHandle,
     pub name: KeyspaceName,
+    /// Tells which copied keys have expired.
+    pub clock: NodesClock,
     /// Whether the keyspace may hold keys, which must be read in order to replace them.
     pub may_hold_keys: bool,
     /// Whether a replacement is tried again after its timeout. A command that can be resumed need not.
@@ -109,8 +112,17 @@ impl BulkKeyspace {
                 if (piece.is_some() || is_stream(collection)) && model != KeyModel::Register {
                     return Err(collections::needs_linearizable().into());
                 }
-                let write =
-                    || collections::replace(&self.keyspace, model, key, collection, *revision, *piece);
+                let write = || {
+                    collections::replace(
+                        &self.keyspace,
+                        model,
+                        key,
+                        collection,
+                        *revision,
+                        *piece,
+                        self.clock,
+                    )
+                };
                 self.retry(piece.is_some(), write).await?;
                 match *hidden {
                     0 => Ok(()),

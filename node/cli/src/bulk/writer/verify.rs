@@ -1,8 +1,8 @@
 //! `load --verify`: compares a stored key with its row, byte for byte.
 
 use super::row::Content;
+use super::target::BulkKeyspace;
 use crate::bulk::saved::{Piece, is_stream};
-use crate::clock::now_ms;
 use crate::failure::{Failure, FailureKind};
 use anser_client::types::StoredCollection;
 use anser_client::{ErrorKind, Key, KeyspaceHandle, StoredValue, Version};
@@ -10,15 +10,15 @@ use bytes::Bytes;
 
 /// Reads a key, and compares it with its row. Expiry times count as equal within the tolerance.
 pub(super) async fn check(
-    keyspace: &KeyspaceHandle,
+    target: &BulkKeyspace,
     key: &Key,
     mut row: Content,
     expiry_tolerance_ms: u64,
 ) -> Result<(), Failure> {
     if expiry_tolerance_ms > 0 {
-        adopt_close_expiry(keyspace, key, &mut row, expiry_tolerance_ms).await;
+        adopt_close_expiry(&target.keyspace, key, &mut row, expiry_tolerance_ms).await;
     }
-    check_exactly(keyspace, key, &row).await
+    check_exactly(target, key, &row).await
 }
 
 /// Takes over the key's expiry time if it is within the tolerance. The comparison reports a failed read.
@@ -46,14 +46,11 @@ async fn adopt_close_expiry(keyspace: &KeyspaceHandle, key: &Key, row: &mut Cont
 }
 
 /// A collection never equals a string that holds its JSON.
-pub(super) async fn check_exactly(
-    keyspace: &KeyspaceHandle,
-    key: &Key,
-    row: &Content,
-) -> Result<(), Failure> {
+pub(super) async fn check_exactly(target: &BulkKeyspace, key: &Key, row: &Content) -> Result<(), Failure> {
+    let BulkKeyspace { keyspace, clock, .. } = target;
     let Content::Collection { collection: expected, piece, .. } = row else {
         let found = keyspace.entry(key).await?.versions;
-        compare(row, &found, now_ms())?;
+        compare(row, &found, clock.now_ms())?;
         let is_rendering = |text| StoredCollection::from_json(text).is_some();
         if found.first().is_some_and(|first| std::str::from_utf8(&first.value).is_ok_and(is_rendering)) {
             return match keyspace.collection(key).await {
@@ -65,19 +62,19 @@ pub(super) async fn check_exactly(
         return Ok(());
     };
     if let Some(piece) = piece {
-        return check_piece(keyspace, key, expected, *piece).await;
+        return check_piece(target, key, expected, *piece).await;
     }
     let whole = Piece { offset: 0, is_last: true };
     match keyspace.collection(key).await {
         Ok(Some(found)) if found == *expected => Ok(()),
         // The nodes' comparison ignores idle times, which Redis reports only inexactly.
         Ok(Some(found)) if is_stream(&found) && is_stream(expected) => {
-            check_piece(keyspace, key, expected, whole).await
+            check_piece(target, key, expected, whole).await
         }
         // One request can write a larger collection than it can read back as a value.
-        Err(error) if error.exceeds_limit() => check_piece(keyspace, key, expected, whole).await,
+        Err(error) if error.exceeds_limit() => check_piece(target, key, expected, whole).await,
         Ok(Some(_)) => differs("the key has a different collection or expiry time".to_owned()),
-        Ok(None) if expected.expires_at_ms.is_some_and(|at| at <= now_ms()) => Ok(()),
+        Ok(None) if expected.expires_at_ms.is_some_and(|at| at <= clock.now_ms()) => Ok(()),
         Ok(None) => Err(Failure::new(FailureKind::Missing, "the key does not exist")),
         Err(error) if error.kind() == ErrorKind::WrongType => differs("the key holds a string".to_owned()),
         Err(error) => Err(error.into()),
@@ -86,13 +83,14 @@ pub(super) async fn check_exactly(
 
 /// Each piece checks its elements. The first also checks the expiry time, and the last the length.
 async fn check_piece(
-    keyspace: &KeyspaceHandle,
+    target: &BulkKeyspace,
     key: &Key,
     expected: &StoredCollection,
     piece: Piece,
 ) -> Result<(), Failure> {
+    let BulkKeyspace { keyspace, clock, .. } = target;
     let Some(length) = keyspace.find_piece(key, expected, piece.offset).await? else {
-        let is_expired = expected.expires_at_ms.is_some_and(|at| at <= now_ms());
+        let is_expired = expected.expires_at_ms.is_some_and(|at| at <= clock.now_ms());
         return if is_expired {
             Ok(())
         } else {

@@ -10,7 +10,7 @@ use super::clock::WriterClock;
 use super::scope::{BackupScope, SavedHistory};
 use crate::backup::format::{BackupEncoder, BackupHeader, BackupSummary, SegmentItem};
 use crate::backup::repository::{
-    KeyspaceProgress, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SavedAccess,
+    KeyspaceProgress, Lineage, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SavedAccess,
     SegmentKind, encrypt,
 };
 use crate::clock::now_ms;
@@ -21,7 +21,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::mem;
 use std::rc::Rc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// The least weight of a segment, since each costs a restore one request.
 const SEGMENT_WEIGHT_MIN: u64 = 64 << 10;
@@ -147,6 +147,23 @@ impl Appender {
     /// The writer of the next generation.
     pub fn successor(&self, scope: &BackupScope) -> Appender {
         Appender::new(&self.repository, &self.recipients, &self.clock, self.stored.next_origin(), scope)
+    }
+
+    /// Records how far the generation that this one replaces has been written.
+    pub fn note_predecessor(&mut self, last: &Preamble) {
+        if let Some(lineage) = &mut self.progress.lineage {
+            *lineage = Lineage { keep_for_ms: lineage.keep_for_ms, ..last.as_predecessor() };
+        }
+    }
+
+    /// Records `--keep-for`, so that its deletions are not taken for losses.
+    pub fn note_retention(&mut self, keep_for: Duration) {
+        let Some(lineage) = &mut self.progress.lineage else { return };
+        let keep_for_ms = u64::try_from(keep_for.as_millis()).unwrap_or(u64::MAX);
+        if lineage.keep_for_ms.is_none_or(|recorded_ms| keep_for_ms < recorded_ms) {
+            lineage.keep_for_ms = Some(keep_for_ms);
+            self.has_news = true;
+        }
     }
 
     /// Gives up an unfinished batch or exact point, and stores the complete batches of rounds.

@@ -3,16 +3,12 @@
 //! Invariant (I-385): it yields a time only while this machine's clock and the nodes' agree, and while the
 //! repository is not dated ahead of both. Its times never go back, across all generations.
 
-use crate::clock::now_ms;
+use crate::clock::{CLOCK_ERROR_MS_MAX, disagreement, now_ms};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::Client;
-use indicatif::HumanDuration;
 use std::cell::Cell;
-use std::time::{Duration, Instant};
-
-/// Clocks that differ by more are wrong.
-pub(super) const CLOCK_ERROR_MS_MAX: u64 = 60_000;
+use std::time::Instant;
 
 /// The clock of one writer, which its generations share.
 #[derive(Debug)]
@@ -82,12 +78,9 @@ impl ClockReadings {
     /// The latest of the times, so that a point has no write from after its time by either clock.
     fn agreed_ms(self) -> Result<u64, Failure> {
         let ClockReadings { local_ms, nodes_ms, newest_ms } = self;
-        let error_ms = local_ms.abs_diff(nodes_ms);
         let latest_ms = local_ms.max(nodes_ms);
-        let line = if error_ms > CLOCK_ERROR_MS_MAX {
-            let error = HumanDuration(Duration::from_millis(error_ms));
-            let relation = if local_ms < nodes_ms { "behind" } else { "ahead of" };
-            format!("this machine's clock is {error} {relation} the nodes'; correct the wrong clock")
+        let line = if let Some(difference) = disagreement(local_ms, nodes_ms) {
+            format!("{difference}; correct the wrong clock")
         } else if newest_ms > latest_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
             format!(
                 "the newest segment is dated {}, but the clocks of this machine and the nodes show {}; correct \

@@ -3,11 +3,11 @@
 //! Invariant (I-307): a generation is deleted only after its replacement has been verified. Its segments go
 //! from the newest to the oldest, so an interrupted deletion leaves no gap.
 
-use super::clock::CLOCK_ERROR_MS_MAX;
 use crate::backup::repository::retention::{
     Expired, GenerationState, RetentionRule, choose_expired, period_start_ms,
 };
 use crate::backup::repository::{Generation, Preamble, Progress, Repository, SegmentError};
+use crate::clock::CLOCK_ERROR_MS_MAX;
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;

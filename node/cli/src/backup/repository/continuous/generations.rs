@@ -45,8 +45,9 @@ pub(super) async fn resume(
         if generation.segments.is_empty() {
             continue;
         }
-        if let Some(witness) = repository.last_readable(&generation, drop).await? {
-            admit(&witness, cluster_id, encrypts)?;
+        let witness = repository.last_readable(&generation, drop).await?;
+        if let Some(witness) = &witness {
+            admit(witness, cluster_id, encrypts)?;
             scope.get_or_insert(witness.progress.scope);
             newest_ms = witness.time_ms.max(newest_ms);
         }
@@ -62,7 +63,7 @@ pub(super) async fn resume(
             Err(SegmentError::Unreadable(failure)) => return Err(failure),
             Err(error) => {
                 if newest.is_none() {
-                    newest = Some(origin(number + 1));
+                    newest = Some(witness.map_or_else(|| origin(number + 1), |last| last.next_origin()));
                     damage = Some(error);
                 }
                 if scope.is_some() {

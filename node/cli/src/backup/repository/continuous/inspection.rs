@@ -48,9 +48,26 @@ pub(super) async fn verify(url: &str, identities: &[AgeIdentity]) -> Result<Veri
         for number in repository.generations().await?.into_iter().rev() {
             ends.extend(verified.add(&repository, &repository.generation(number).await?, identities).await?);
         }
+        check_absences(&repository).await.map_err(|failure| in_part(repository.part, failure))?;
         check_points(&repository, &ends).await.map_err(|failure| in_part(repository.part, failure))?;
     }
     Ok(verified)
+}
+
+/// Fails if older segments are lost, and names those that retention may have deleted.
+async fn check_absences(repository: &Repository) -> Result<(), Failure> {
+    for absence in repository.absences().await?.into_iter().rev() {
+        if absence.is_loss {
+            return Err(Failure::usage(format!(
+                "{absence}, and --keep-for has not deleted that; put the originals back, or delete the \
+                 generations up to {} once you no longer need their points",
+                absence.generation
+            )));
+        }
+        let line = format!("{absence}, perhaps because of --keep-for; its period has no complete points");
+        output::note(&format!("warning: {}", in_part(repository.part, Failure::usage(line))));
+    }
+    Ok(())
 }
 
 /// Fails if no generation has a point, and warns of keyspaces that lack one. `ends` has the last preamble of

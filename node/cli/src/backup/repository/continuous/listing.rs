@@ -1,7 +1,6 @@
 //! `--list` of a repository. It needs no cluster, and changes nothing.
 
 use super::age_of;
-use super::clock::CLOCK_ERROR_MS_MAX;
 use super::generations::has_clear_text;
 use super::inspection::{all_parts, in_part};
 use crate::backup::format::SegmentReader;
@@ -10,7 +9,7 @@ use crate::backup::repository::{
     no_segments,
 };
 use crate::bulk::saved::BackupPart;
-use crate::clock::now_ms;
+use crate::clock::{CLOCK_ERROR_MS_MAX, now_ms};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::KeyspaceName;

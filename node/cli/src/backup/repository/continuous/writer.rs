@@ -119,6 +119,7 @@ impl<'a> RepositoryWriter<'a> {
         let PointWriter { command, client, scope, .. } = &self.points;
         FullScan::prepare(client, command.scan, &scope.header.keyspaces).await.omissions.warn();
         self.find_stalled();
+        self.record_lineage();
         let turn = self.points.catch_up(&mut self.current, RoundBudget::PerKeyspace(Duration::MAX)).await;
         let mut result = self.defer(Ok(()), turn)?;
         self.prepare_next(result.is_err());
@@ -205,6 +206,7 @@ impl<'a> RepositoryWriter<'a> {
         self.points.refresh_scope(&self.current.progress).await?;
         let budget = RoundBudget::PerKeyspace(every.max(KEYSPACE_BUDGET_MIN));
         self.find_stalled();
+        self.record_lineage();
         let turn = self.points.take_turn(&mut self.current, budget).await;
         let mut result = self.defer(Ok(()), turn)?;
         self.prepare_next(result.is_err());
@@ -247,6 +249,16 @@ impl<'a> RepositoryWriter<'a> {
         self.current.find_stalled(&self.points.scope, self.points.command.args.exact_every);
     }
 
+    fn record_lineage(&mut self) {
+        if let Some(next) = &mut self.next {
+            next.note_predecessor(&self.current.stored);
+        }
+        let Some(keep_for) = self.points.command.args.keep_for else { return };
+        for appender in std::iter::once(&mut self.current).chain(&mut self.next) {
+            appender.note_retention(keep_for);
+        }
+    }
+
     /// Starts a generation if one is due, and tells it which keyspaces fail in the current one.
     fn prepare_next(&mut self, has_turn_failed: bool) {
         if self.next.is_none() && self.needs_successor() {
@@ -257,6 +269,7 @@ impl<'a> RepositoryWriter<'a> {
             self.next = Some(next);
         }
         self.find_stalled();
+        self.record_lineage();
         if let Some(next) = &mut self.next {
             next.stalled.clone_from(&self.current.stalled);
             if has_turn_failed {

@@ -3,6 +3,7 @@
 //! Invariant (I-390): no chosen point ended after the requested time, and a time that two generations claim
 //! is refused. Invariant (I-391): a choice says so if damage withholds a later point.
 
+use super::absence::{Absence, GenerationExtent};
 use crate::backup::repository::{Point, Progress, SegmentKind};
 use anser_model::KeyspaceId;
 
@@ -31,6 +32,12 @@ pub struct GenerationView {
     pub intact_exacts: Option<Progress>,
     /// Whether segments without a readable preamble may hold a later point than `saved`.
     pub hides_points: bool,
+    /// The same, for segments that `--keep-for` may have deleted.
+    pub has_expired_points: bool,
+    /// `None` if a request for it has failed.
+    pub extent: Option<GenerationExtent>,
+    /// Its absent segments, if they may precede the requested time.
+    pub absence: Option<Absence>,
     /// Whether a later point was passed over, since its writer's clock was behind.
     pub has_misdated_point: bool,
 }
@@ -78,6 +85,8 @@ pub enum Loss {
     Nothing,
     /// The last point is intact, but it is a full copy during which the damaged generation got newer rounds.
     OverlappingPoints(u64),
+    /// A later point may have been in segments that `--keep-for` may have deleted.
+    ExpiredPoints(u64),
     /// The last point is damaged, or may be.
     LastPoint(u64),
 }
@@ -105,7 +114,8 @@ pub fn choose(views: &[GenerationView], query: PointQuery) -> Result<Choice, NoC
     let may_lead = |view: &GenerationView| query.generation.is_none_or(|number| view.number == number);
     let last_of = |view: &GenerationView| last_point(view.saved.as_ref().filter(|_| may_lead(view))?);
     let Some((leading, _)) = latest(views, last_of, |point| point.ended_ms) else {
-        return Err(hiding(views, 0, before_ms).map_or(NoChoice::NoPoint, NoChoice::Damaged));
+        return Err(hiding(views, 0, before_ms, |view| view.hides_points)
+            .map_or(NoChoice::NoPoint, NoChoice::Damaged));
     };
     if query.before_ms.is_some() && query.generation.is_none() {
         // Earlier generations supply only points that were written before the leading one's.
@@ -145,7 +155,9 @@ fn choose_point(views: &[GenerationView], id: KeyspaceId, kind: SegmentKind, bef
     let stored = |(view, point): Candidate<'_>| StoredPoint { generation: view.number, point };
     let saved = saved.map(stored);
     let intact = intact.map(stored);
-    let hidden = hiding(views, intact.map_or(0, |intact| intact.generation), before_ms);
+    let first = intact.map_or(0, |intact| intact.generation);
+    let hidden = hiding(views, first, before_ms, |view| view.hides_points);
+    let expired = hiding(views, first, before_ms, |view| view.has_expired_points);
     let loss = match (hidden, saved) {
         (Some(number), _) => Loss::LastPoint(number),
         (None, Some(saved)) if intact != Some(saved) => {
@@ -158,7 +170,7 @@ fn choose_point(views: &[GenerationView], id: KeyspaceId, kind: SegmentKind, bef
                 Loss::LastPoint(saved.generation)
             }
         }
-        (None, _) => Loss::Nothing,
+        (None, _) => expired.map_or(Loss::Nothing, Loss::ExpiredPoints),
     };
     PointChoice { intact, loss }
 }
@@ -182,8 +194,13 @@ fn latest(
     best
 }
 
-/// The newest generation, from `first` on, whose damage may hide the last point.
-fn hiding(views: &[GenerationView], first: u64, before_ms: u64) -> Option<u64> {
+/// The newest generation, from `first` on, that `hides` points of which one may be the last.
+fn hiding(
+    views: &[GenerationView],
+    first: u64,
+    before_ms: u64,
+    hides: fn(&GenerationView) -> bool,
+) -> Option<u64> {
     let from_first = || views.iter().filter(move |view| view.number >= first);
     // A predecessor that was still being written has its own points of that time.
     let is_covered = |damaged: &GenerationView| {
@@ -193,7 +210,7 @@ fn hiding(views: &[GenerationView], first: u64, before_ms: u64) -> Option<u64> {
                 && !is_misordered(views, older, damaged)
         })
     };
-    from_first().rfind(|view| view.hides_points && !is_covered(view)).map(|view| view.number)
+    from_first().rfind(|view| hides(view) && !is_covered(view)).map(|view| view.number)
 }
 
 /// Whether a clock went back between two generations.
@@ -221,6 +238,12 @@ pub fn end_ms(progress: &Progress) -> Option<u64> {
 }
 
 impl GenerationView {
+    /// Whether it had replaced the older generations by the requested time.
+    pub fn is_complete_by(&self, before_ms: u64) -> bool {
+        let complete_ms = self.saved.as_ref().and_then(|progress| progress.complete_ms);
+        complete_ms.is_some_and(|time_ms| time_ms <= before_ms)
+    }
+
     pub fn intact(&self, kind: SegmentKind) -> Option<&Progress> {
         match kind {
             SegmentKind::Round => self.intact_rounds.as_ref(),

@@ -229,6 +229,8 @@ async fn retention_changes_no_restore_within_its_period() {
         for (before_ms, earlier) in earlier.into_iter().filter(|_| !deleted.is_empty()) {
             let case = format!("seed {seed}, period from {start_ms}, time {before_ms}, deleted {deleted:?}");
             let later = vault.restore(Some(before_ms)).await.unwrap_or_default();
+            let has_expired = |(_, _, loss): &(_, _, Loss)| matches!(loss, Loss::ExpiredPoints(_));
+            assert!(has_wrong_clocks || !later.iter().any(has_expired), "{case}: {later:?}");
             let points = |restored: Restored| restored.into_iter().filter_map(|(_, point, _)| point);
             let later: Vec<TruePoint> = points(later).collect();
             assert!(later.iter().all(|point| point.ended_ms <= before_ms), "{case}: {later:?}");

@@ -2,10 +2,12 @@
 //!
 //! Invariant (I-392): a failed request is never taken for damage.
 
+use super::absence::{self, GenerationExtent};
 use super::choice::{CLOCK_STEP_MS_MAX, GenerationView, PointQuery, WritingPeriod, end_ms, last_point};
 use crate::backup::repository::{
     Defect, Generation, Point, Preamble, Progress, Repository, SegmentError, SegmentKind,
 };
+use crate::clock::now_ms;
 use crate::failure::Failure;
 use std::collections::BTreeMap;
 
@@ -60,6 +62,7 @@ impl Survey {
         let mut is_superseded = false;
         let mut numbers = self.numbers.clone();
         numbers.retain(|number| query.generation.is_none_or(|last| *number <= last));
+        let has_all = numbers.len() == self.numbers.len();
         for number in numbers.into_iter().rev() {
             let view = match self.view(number, query.before_ms).await {
                 Ok(view) => view,
@@ -70,11 +73,11 @@ impl Survey {
                 }
                 Err(failure) => return Err(failure),
             };
-            let complete_ms = view.saved.as_ref().and_then(|progress| progress.complete_ms);
-            is_superseded |= complete_ms.is_some_and(|time_ms| time_ms <= before_ms);
+            is_superseded |= view.is_complete_by(before_ms);
             views.push(view);
         }
         views.reverse();
+        absence::mark(&mut views, before_ms, has_all.then(now_ms));
         Ok(views)
     }
 
@@ -179,6 +182,11 @@ impl GenerationSurvey {
         let mut view = GenerationView { number: self.listing.number, ..GenerationView::default() };
         let first = self.first_readable(1).await?;
         let last = self.last_by(u64::MAX, u64::MAX).await?;
+        view.extent = Some(GenerationExtent {
+            last_segment: self.listing.last(),
+            ended_ms: last.as_ref().and_then(|last| end_ms(&last.progress)).unwrap_or(0),
+            lineage: last.as_ref().and_then(|last| last.progress.lineage),
+        });
         view.period = first.zip(last).map(|(first, last)| WritingPeriod {
             first_ms: first.time_ms,
             last_ms: last.time_ms,

@@ -14,7 +14,7 @@ use crate::backup::repository::{
 };
 use crate::backup::restore::access::SavedRules;
 use crate::bulk::saved::{BackupPart, SavedKeyspace};
-use crate::clock::now_ms;
+use crate::clock::NodesClock;
 use crate::failure::Failure;
 use anser_client::KeyspaceName;
 use anser_client::access::AccessList;
@@ -33,6 +33,7 @@ pub(super) struct SelectionOptions {
     pub needs_access: bool,
     pub overwrites: bool,
     pub scratch: PathBuf,
+    pub clock: NodesClock,
 }
 
 /// The choice of points in one part.
@@ -58,6 +59,11 @@ pub(super) struct SelectedKeyspace {
 }
 
 impl SelectionOptions {
+    /// The time whose state the user expects.
+    pub fn requested_ms(&self) -> u64 {
+        self.query.before_ms.unwrap_or(u64::MAX).min(self.clock.now_ms())
+    }
+
     pub fn selects(&self, name: &KeyspaceName) -> bool {
         self.keyspaces.is_empty() || self.keyspaces.contains(name)
     }
@@ -227,7 +233,8 @@ impl PartSelection {
                 part: self.part(),
                 generation,
                 is_copied: self.progress(&keyspace).is_some_and(|known| known.is_copied),
-                age_ms: now_ms().saturating_sub(point.started_ms),
+                age_ms: options.clock.now_ms().saturating_sub(point.started_ms),
+                lag_ms: options.requested_ms().saturating_sub(point.started_ms),
             };
             plan.keyspaces.insert(keyspace.id, planned);
             plan.header.keyspaces.push(keyspace.definition);

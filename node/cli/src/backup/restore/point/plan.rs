@@ -48,6 +48,8 @@ pub struct KeyspacePoint {
     pub(super) is_copied: bool,
     /// The time from the point's start to its selection. Writes of that period may be missing.
     pub(super) age_ms: u64,
+    /// The time from the point's start to the requested time.
+    pub(super) lag_ms: u64,
 }
 
 impl RestorePlan {
@@ -97,6 +99,21 @@ impl KeyspacePoint {
             "age_ms": self.age_ms,
             "complete": self.is_complete,
             "copied": self.is_copied,
+        })
+    }
+
+    /// What overwriting live keys with a copy costs. With `--follow`, a copy is as old as its generation.
+    pub fn copy_warning(&self, deletes: bool) -> Option<String> {
+        let deletion = if deletes { ", and the keys created since then are deleted" } else { "" };
+        self.is_copied.then(|| {
+            format!(
+                "warning: keyspace {} has no feed, so it returns to its copy of {}, which is {} older than the \
+                 requested time; good writes since that copy are undone too{deletion}; to keep them, restore \
+                 with --into instead",
+                self.name,
+                output::utc_ms(self.point.started_ms),
+                HumanDuration(Duration::from_millis(self.lag_ms))
+            )
         })
     }
 

@@ -11,6 +11,7 @@ use crate::backup::repository::Repository;
 use crate::backup::repository::search::{Loss, NoChoice, PointQuery};
 use crate::backup::restore::access::SavedRules;
 use crate::bulk::saved::BackupPart;
+use crate::clock::NodesClock;
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;
@@ -69,7 +70,9 @@ impl PointSelection {
     }
 
     /// Reads every segment that the points need, and prints the warnings about them.
-    pub async fn verify(mut self) -> Result<VerifiedPoints, Failure> {
+    pub async fn verify(mut self, clock: NodesClock) -> Result<VerifiedPoints, Failure> {
+        self.options.clock = clock;
+        warnings::of_future_time(&self.options);
         // Each further pass follows the discovery of a damaged segment, so the loop ends.
         let points = loop {
             if let Some(points) = self.verify_points().await? {
@@ -285,7 +288,9 @@ fn refusal(part: &PartSelection, reason: NoChoice, options: &SelectionOptions) -
 /// Describes a generation's first damage. Fails if the generation could not be read.
 fn damage_in(part: &PartSelection, generation: u64) -> Result<String, Failure> {
     let damage = part.survey.first_damage(generation)?;
-    Ok(damage.map_or_else(|| format!("generation {generation} is damaged"), |it| it.description.clone()))
+    let absence = part.view(generation).and_then(|view| view.absence).map(|absence| absence.to_string());
+    let description = damage.map(|it| it.description.clone()).or(absence);
+    Ok(description.unwrap_or_else(|| format!("generation {generation} is damaged")))
 }
 
 fn in_part(part: &PartSelection, failure: Failure) -> Failure {

@@ -1,5 +1,6 @@
 //! Restores points from repositories in a directory, without a cluster.
 
+mod absences;
 mod shortfalls;
 
 use super::events::{EventEffect, EventOrder, EventPlace, PointEvent};
@@ -22,10 +23,11 @@ use bytes::Bytes;
 use std::cmp::Reverse;
 
 /// A repository whose first keyspace, a linearizable one, gets the items. The time of each segment is its
-/// number.
+/// number, plus `start_ms`.
 struct History {
     directory: tempfile::TempDir,
     last: Preamble,
+    start_ms: u64,
     /// That of the following segments.
     summary: BackupSummary,
     access: AccessList,
@@ -91,6 +93,18 @@ fn encode(items: Vec<SegmentItem>, history: &History) -> Vec<u8> {
     body
 }
 
+fn point_args(kind: SegmentKind, before_ms: u64) -> PointArgs {
+    PointArgs {
+        repository: None,
+        before: Some(RequestedTime::Absolute(before_ms)),
+        generation: None,
+        per_key: kind == Round,
+        identity: Vec::new(),
+        part: Vec::new(),
+        scratch: None,
+    }
+}
+
 impl History {
     fn new() -> History {
         let mut last = Preamble::origin("01".to_owned(), BackupPart::ALL, 1);
@@ -98,6 +112,7 @@ impl History {
         History {
             directory: tempfile::tempdir().unwrap(),
             last,
+            start_ms: 0,
             summary: BackupSummary::default(),
             access: AccessList::default(),
         }
@@ -118,9 +133,10 @@ impl History {
     /// Appends a segment, which is a point if it ends a batch.
     fn append(&mut self, kind: SegmentKind, items: Vec<SegmentItem>) {
         let number = self.last.number + 1;
-        let mut next = Preamble { kind, time_ms: number, ..self.last.successor() };
+        let time_ms = self.start_ms + number;
+        let mut next = Preamble { kind, time_ms, ..self.last.successor() };
         let point =
-            Point { first_segment: number, last_segment: number, started_ms: number, ended_ms: number };
+            Point { first_segment: number, last_segment: number, started_ms: time_ms, ended_ms: time_ms };
         match kind {
             _ if items.last() != Some(&BatchEnd) => {}
             Round => {
@@ -133,7 +149,7 @@ impl History {
             next.progress.keyspaces[0].round = next.progress.newest_round;
             next.progress.keyspaces[0].exact = next.progress.newest_exact;
         }
-        next.progress.access = Some(SavedAccess { segment: number, time_ms: number });
+        next.progress.access = Some(SavedAccess { segment: number, time_ms });
         std::fs::create_dir_all(self.path(number).parent().unwrap()).unwrap();
         std::fs::write(self.path(number), next.seal(&encode(items, self))).unwrap();
         self.last = Preamble { continues_batch: false, ..next };
@@ -145,18 +161,11 @@ impl History {
         before_ms: u64,
         overwrites: bool,
     ) -> Result<VerifiedPoints, Failure> {
-        let args = PointArgs {
-            repository: None,
-            before: Some(before_ms),
-            generation: None,
-            per_key: kind == Round,
-            identity: Vec::new(),
-            part: Vec::new(),
-            scratch: None,
-        };
+        let args = point_args(kind, before_ms);
+        let clock = NodesClock::default();
         let request =
-            PointRequest { keyspaces: &[], needs_access: true, overwrites, retry_for: Duration::ZERO };
-        args.select(self.url(), request).await?.verify().await
+            PointRequest { keyspaces: &[], needs_access: true, overwrites, retry_for: Duration::ZERO, clock };
+        args.select(self.url(), request).await?.verify(clock).await
     }
 
     /// The point that lacks nothing.
@@ -360,11 +369,11 @@ fn events_are_sorted_through_several_levels_of_files() {
 
 #[test]
 fn a_time_has_a_zone_or_is_a_duration() {
-    assert_eq!(parse_time("1970-01-01T02:00:01.5+02:00"), Ok(1500));
-    assert_eq!(parse_time(&crate::output::utc_ms(86_400_007)), Ok(86_400_007));
-    assert_eq!(parse_time("1800000000040"), Ok(1_800_000_000_040));
+    assert_eq!(parse_time("1970-01-01T02:00:01.5+02:00"), Ok(RequestedTime::Absolute(1500)));
+    assert_eq!(parse_time(&crate::output::utc_ms(86_400_007)), Ok(RequestedTime::Absolute(86_400_007)));
+    assert_eq!(parse_time("1800000000040"), Ok(RequestedTime::Absolute(1_800_000_000_040)));
     let earliest_ms = now_ms() - 60_000;
-    let parsed_ms = parse_time("1m").unwrap();
+    let Ok(RequestedTime::Relative(parsed_ms)) = parse_time("1m") else { panic!("1m is relative") };
     assert!((earliest_ms..=now_ms() - 60_000).contains(&parsed_ms));
     assert!(parse_time("2026-05-01T12:30:00").is_err());
 }

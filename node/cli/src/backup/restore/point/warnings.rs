@@ -5,12 +5,20 @@ use super::segments::header_of;
 use crate::backup::repository::search::{Loss, last_point};
 use crate::backup::repository::{GAP_MS_MIN, SiteChange};
 use crate::bulk::saved::BackupPart;
-use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;
 use indicatif::HumanDuration;
 use std::time::Duration;
+
+/// Not a refusal, since the writer's clock may have been ahead.
+pub(super) fn of_future_time(options: &SelectionOptions) {
+    let now_ms = options.clock.now_ms();
+    if options.query.before_ms.is_some_and(|before_ms| before_ms > now_ms) {
+        let now = output::utc_ms(now_ms);
+        output::note(&format!("warning: --before is in the future, as it is now {now}; check its time zone"));
+    }
+}
 
 /// The reasons why the restored points can lack writes that the user expects.
 pub(super) fn of_points(part: &PartSelection, options: &SelectionOptions) -> Vec<String> {
@@ -23,11 +31,16 @@ pub(super) fn of_points(part: &PartSelection, options: &SelectionOptions) -> Vec
             view.number
         ));
     }
-    let requested_ms = options.query.before_ms.unwrap_or(u64::MAX).min(now_ms());
+    let requested_ms = options.requested_ms();
     let in_part =
         if part.part() == BackupPart::ALL { String::new() } else { format!(", part {}", part.part()) };
     for keyspace in part.keyspaces(options) {
-        let reasons = [gap(part, &keyspace, requested_ms), site_change(part, &keyspace), overlap(&keyspace)];
+        let reasons = [
+            gap(part, &keyspace, requested_ms),
+            site_change(part, &keyspace),
+            overlap(&keyspace),
+            expiry(part, &keyspace),
+        ];
         for reason in reasons.into_iter().flatten() {
             warnings.push(format!("warning: keyspace {}{in_part}: {reason}", keyspace.definition.name));
         }
@@ -64,6 +77,16 @@ fn overlap(keyspace: &SelectedKeyspace) -> Option<String> {
     Some(format!(
         "its full copy can lack writes since {}, which only the damaged generation {generation} has",
         output::utc_ms(keyspace.restored?.point.started_ms)
+    ))
+}
+
+fn expiry(part: &PartSelection, keyspace: &SelectedKeyspace) -> Option<String> {
+    let Loss::ExpiredPoints(generation) = keyspace.choice.loss else { return None };
+    Some(format!(
+        "{}, perhaps because of --keep-for, so its point of {} can lack writes that were saved by the requested \
+         time",
+        part.view(generation)?.absence?,
+        output::utc_ms(keyspace.restored?.point.ended_ms)
     ))
 }
 

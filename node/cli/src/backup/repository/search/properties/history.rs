@@ -119,7 +119,9 @@ impl History {
             && last.progress.complete_ms.is_some()
             && (is_dated_ahead || self.rng.u8(..3) == 0)
         {
-            self.next = Some(OpenGeneration { last: last.next_origin(), round_started_ms: 0 });
+            let mut last = last.next_origin();
+            last.progress.lineage = None;
+            self.next = Some(OpenGeneration { last, round_started_ms: 0 });
         }
         if self.next.is_none() {
             return Ok(());

@@ -6,6 +6,7 @@ use crate::backup::repository::{GAP_MS_MIN, SiteChange};
 use crate::backup::restore::others::require_complete;
 use crate::backup::restore::selection::KeySelection;
 use crate::backup::restore::source::OpenedBackup;
+use crate::output;
 use anser_client::access::Permission;
 use serde_json::json;
 
@@ -18,7 +19,7 @@ fn three_rounds() -> History {
     history
 }
 
-async fn warnings_at(history: &History, before_ms: u64) -> String {
+pub(super) async fn warnings_at(history: &History, before_ms: u64) -> String {
     let options = SelectionOptions {
         query: PointQuery { before_ms: Some(before_ms), generation: None },
         per_key: true,
@@ -27,6 +28,7 @@ async fn warnings_at(history: &History, before_ms: u64) -> String {
         needs_access: false,
         overwrites: false,
         scratch: PathBuf::new(),
+        clock: NodesClock::default(),
     };
     let part = PartSelection::open(Repository::open(history.url()).unwrap(), &options).await.unwrap();
     warnings::of_points(&part, &options).join("\n")
@@ -194,4 +196,34 @@ async fn only_a_dropped_keyspace_takes_its_grants_from_the_point() {
         let grants: Vec<_> = grants.iter().map(|(name, permission)| (name.as_str(), *permission)).collect();
         assert_eq!(grants, if is_dropped { vec![("shop", Permission::Write)] } else { Vec::new() });
     }
+}
+
+#[tokio::test]
+async fn duration_and_age_follow_the_clock_of_the_nodes() {
+    let history = three_rounds();
+    // This machine is decades ahead of the nodes.
+    let local_ms = now_ms();
+    let clock = NodesClock::with_offset(2 - local_ms.cast_signed());
+    let args = PointArgs { before: Some(RequestedTime::Relative(local_ms)), ..point_args(Round, 0) };
+    let request = PointRequest {
+        keyspaces: &[],
+        needs_access: false,
+        overwrites: true,
+        retry_for: Duration::ZERO,
+        clock,
+    };
+    let verified = args.select(history.url(), request).await.unwrap().verify(clock).await.unwrap();
+    let point = verified.points[0].keyspaces().remove(0);
+    assert_eq!(point.point.ended_ms, 2);
+    assert!(point.age_ms <= clock.now_ms());
+}
+
+#[tokio::test]
+async fn copy_warns_of_its_distance_from_the_requested_time() {
+    let mut history = three_rounds();
+    history.last.progress.keyspaces[0].is_copied = true;
+    history.append(Round, vec![BatchEnd]);
+    assert_eq!(history.verified(Round, 3).await.unwrap().keyspaces()[0].copy_warning(true), None);
+    let warning = history.verified(Round, 30_004).await.unwrap().keyspaces()[0].copy_warning(true).unwrap();
+    assert!(warning.contains("30 seconds older") && warning.contains("deleted"), "{warning}");
 }

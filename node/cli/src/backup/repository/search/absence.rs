@@ -1,0 +1,96 @@
+//! Finds the generations that are missing or have lost their last segments. Performs no I/O.
+//!
+//! Invariant (I-391): an absence counts as a loss only if a later generation records the segments, and no
+//! writer's `--keep-for` can have deleted them. Deliberately absent: a check of the generations before the
+//! oldest one, which an operator may delete.
+
+use super::choice::GenerationView;
+use crate::backup::repository::Lineage;
+use std::fmt;
+
+/// How a generation ends.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GenerationExtent {
+    /// 0 if it has no segment.
+    pub last_segment: u64,
+    /// The end of its last readable point; 0 if it has none.
+    pub ended_ms: u64,
+    pub lineage: Option<Lineage>,
+}
+
+/// The segments that a generation has had after its last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Absence {
+    pub generation: u64,
+    /// The last segment that is left; 0 if there is none.
+    pub last_segment: u64,
+    /// Whether `--keep-for` cannot have deleted them.
+    pub is_loss: bool,
+}
+
+impl fmt::Display for Absence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.last_segment {
+            0 => write!(f, "generation {} is missing", self.generation),
+            last => write!(f, "generation {} lacks its segments after number {last}", self.generation),
+        }
+    }
+}
+
+/// Marks the views whose absent segments may hold a point of the requested time, and adds one for each gap in
+/// the numbers. `now_ms` is `None` if later generations were left out, so that their retention is unknown.
+pub(super) fn mark(views: &mut Vec<GenerationView>, before_ms: u64, now_ms: Option<u64>) {
+    views.retain(|view| view.extent.is_none_or(|extent| extent.last_segment > 0));
+    let mut missing = Vec::new();
+    for (older, newer) in views.iter().zip(views.iter().skip(1)) {
+        if older.number + 1 < newer.number {
+            let extent = Some(GenerationExtent::default());
+            missing.push(GenerationView { number: newer.number - 1, extent, ..GenerationView::default() });
+        }
+    }
+    views.append(&mut missing);
+    views.sort_by_key(|view| view.number);
+    let mut rest = views.as_mut_slice();
+    while let Some((view, later)) = rest.split_first_mut() {
+        view.absence = find(view, later, before_ms, now_ms);
+        if let Some(absence) = view.absence {
+            // Retention deletes no point that is needed once a later generation is complete.
+            let is_superseded = later.iter().any(|view| view.is_complete_by(before_ms));
+            view.hides_points |= absence.is_loss;
+            view.has_expired_points = !absence.is_loss && !is_superseded;
+        }
+        rest = later;
+    }
+}
+
+fn find(
+    view: &GenerationView,
+    later: &[GenerationView],
+    before_ms: u64,
+    now_ms: Option<u64>,
+) -> Option<Absence> {
+    let GenerationExtent { last_segment, ended_ms, .. } = view.extent?;
+    let lineages = later.iter().filter_map(|later| later.extent?.lineage);
+    let recorded = lineages.filter(|it| it.generation == view.number).max_by_key(|it| it.last_segment);
+    let is_whole = last_segment > 0 && recorded.is_none_or(|it| it.last_segment <= last_segment);
+    if is_whole || before_ms <= ended_ms {
+        return None;
+    }
+    let is_loss =
+        recorded.zip(now_ms).is_some_and(|(it, now_ms)| !may_have_expired(it.last_ms, later, now_ms));
+    Some(Absence { generation: view.number, last_segment, is_loss })
+}
+
+/// Whether a writer of the `later` generations may have deleted one that ended at `last_ms`.
+fn may_have_expired(last_ms: u64, later: &[GenerationView], now_ms: u64) -> bool {
+    // This machine's clock may be behind.
+    let now_ms = later.iter().filter_map(|view| view.period).map(|it| it.last_ms).fold(now_ms, u64::max);
+    let mut present = later.iter().filter(|view| view.extent.is_none_or(|extent| extent.last_segment > 0));
+    present.any(|view| match view.extent.and_then(|extent| extent.lineage) {
+        Some(lineage) => {
+            lineage.keep_for_ms.is_some_and(|period_ms| last_ms.saturating_add(period_ms) <= now_ms)
+        }
+        // Release 0.6.0 does not record its retention.
+        None => true,
+    })
+}
