@@ -331,7 +331,7 @@ impl RestoreArgs {
     }
 }
 
-/// Samples the nodes' clock, and warns if this machine's differs, since `--before` may have been read from it.
+/// Samples the nodes' clock. It warns if this machine's differs, since `--before` may be a time of that one.
 async fn compare_clocks(client: &Client) -> NodesClock {
     let clock = NodesClock::sample(client).await;
     if let Some(difference) = disagreement(now_ms(), clock.now_ms()) {

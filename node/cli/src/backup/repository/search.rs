@@ -10,10 +10,9 @@ mod survey;
 
 use super::{Defect, Generation, Preamble, Repository, SavedAccess, SegmentError};
 use crate::failure::Failure;
-pub use absence::Absence;
 pub use choice::{
-    CLOCK_STEP_MS_MAX, Choice, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint, choose,
-    end_ms, last_point,
+    Absence, CLOCK_STEP_MS_MAX, Choice, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint,
+    choose, end_ms, last_point,
 };
 pub use survey::{Damage, Survey};
 

@@ -241,8 +241,8 @@ impl<'a> CheckedRestore<'a> {
         Ok(ring.keyspaces().into_iter().map(|(keyspace, _)| (keyspace.name, keyspace.id)).collect())
     }
 
-    /// Fails if a target no longer has its `earlier` ID. Requests name only the keyspace, so they continue in a
-    /// new one of that name.
+    /// Fails if a target no longer has its `earlier` ID. Requests name only the keyspace, so they continue in
+    /// a new one of that name.
     pub async fn require_same_targets(
         &self,
         earlier: &BTreeMap<KeyspaceName, KeyspaceId>,

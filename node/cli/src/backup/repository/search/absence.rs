@@ -4,38 +4,7 @@
 //! writer's `--keep-for` can have deleted them. Deliberately absent: a check of the generations before the
 //! oldest one, which an operator may delete.
 
-use super::choice::GenerationView;
-use crate::backup::repository::Lineage;
-use std::fmt;
-
-/// How a generation ends.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct GenerationExtent {
-    /// 0 if it has no segment.
-    pub last_segment: u64,
-    /// The end of its last readable point; 0 if it has none.
-    pub ended_ms: u64,
-    pub lineage: Option<Lineage>,
-}
-
-/// The segments that a generation has had after its last one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Absence {
-    pub generation: u64,
-    /// The last segment that is left; 0 if there is none.
-    pub last_segment: u64,
-    /// Whether `--keep-for` cannot have deleted them.
-    pub is_loss: bool,
-}
-
-impl fmt::Display for Absence {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.last_segment {
-            0 => write!(f, "generation {} is missing", self.generation),
-            last => write!(f, "generation {} lacks its segments after number {last}", self.generation),
-        }
-    }
-}
+use super::choice::{Absence, GenerationExtent, GenerationView};
 
 /// Marks the views whose absent segments may hold a point of the requested time, and adds one for each gap in
 /// the numbers. `now_ms` is `None` if later generations were left out, so that their retention is unknown.

@@ -3,9 +3,9 @@
 //! Invariant (I-390): no chosen point ended after the requested time, and a time that two generations claim
 //! is refused. Invariant (I-391): a choice says so if damage withholds a later point.
 
-use super::absence::{Absence, GenerationExtent};
-use crate::backup::repository::{Point, Progress, SegmentKind};
+use crate::backup::repository::{Lineage, Point, Progress, SegmentKind};
 use anser_model::KeyspaceId;
+use std::fmt;
 
 /// Times that go back by more than this come from a wrong clock.
 pub const CLOCK_STEP_MS_MAX: u64 = 1000;
@@ -48,6 +48,35 @@ pub struct WritingPeriod {
     pub first_ms: u64,
     pub last_ms: u64,
     pub complete_ms: Option<u64>,
+}
+
+/// How a generation ends.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GenerationExtent {
+    /// 0 if it has no segment.
+    pub last_segment: u64,
+    /// The end of its last readable point; 0 if it has none.
+    pub ended_ms: u64,
+    pub lineage: Option<Lineage>,
+}
+
+/// The segments that a generation has had after its last one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Absence {
+    pub generation: u64,
+    /// The last segment that is left; 0 if there is none.
+    pub last_segment: u64,
+    /// Whether `--keep-for` cannot have deleted them.
+    pub is_loss: bool,
+}
+
+impl fmt::Display for Absence {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.last_segment {
+            0 => write!(f, "generation {} is missing", self.generation),
+            last => write!(f, "generation {} lacks its segments after number {last}", self.generation),
+        }
+    }
 }
 
 /// The points for a requested time.

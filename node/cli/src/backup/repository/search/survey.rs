@@ -2,8 +2,10 @@
 //!
 //! Invariant (I-392): a failed request is never taken for damage.
 
-use super::absence::{self, GenerationExtent};
-use super::choice::{CLOCK_STEP_MS_MAX, GenerationView, PointQuery, WritingPeriod, end_ms, last_point};
+use super::absence;
+use super::choice::{
+    CLOCK_STEP_MS_MAX, GenerationExtent, GenerationView, PointQuery, WritingPeriod, end_ms, last_point,
+};
 use crate::backup::repository::{
     Defect, Generation, Point, Preamble, Progress, Repository, SegmentError, SegmentKind,
 };
