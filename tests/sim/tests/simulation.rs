@@ -68,6 +68,13 @@ fn slow_disk_does_not_cost_each_coordinator_an_update() {
 }
 
 #[test]
+fn set_is_not_lost_if_its_clock_is_set_back_between_two_puts() {
+    for seed in [425, 444] {
+        passes(&run(seed, &profile("sets").expect("a known profile"), &Options::default()));
+    }
+}
+
+#[test]
 fn runs_pass_and_are_deterministic() {
     for name in SAMPLE {
         twice_each(&profile(name).expect("a known profile").lasting_ms(FAULTS_MS));

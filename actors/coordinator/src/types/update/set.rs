@@ -324,7 +324,9 @@ impl BlindSet {
                 // Leave room for the commands that the executor runs before the next put arrives.
                 let lead_ms = (cx.now.tick.since_us(*began) / 1000).min(LEAD_MS_MAX);
                 let after_batch = Hlc(cx.view.clock().0.saturating_add(COMMANDS_MAX as u64));
-                self.newest = after_batch.max(Hlc::from_ms(cx.now.wall_ms.saturating_add(lead_ms)));
+                let after_lead = Hlc::from_ms(cx.now.wall_ms.saturating_add(lead_ms));
+                // The clock may have been set back since the read, below the stamps that it found.
+                self.newest = self.newest.max(after_batch).max(after_lead);
                 self.put(update, cx)
             }
             // The replica refused the stamp, and minted nothing. In a batch it chooses the stamp itself.
