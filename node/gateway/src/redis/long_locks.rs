@@ -1,8 +1,8 @@
 //! Repeats the commands that the lock of a large transaction has made fail. Redis answers them late, and a
 //! worker may exit on an error.
 //!
-//! Invariant (I-362): only a command without effect is repeated, and only while its client is connected. It
-//! waits with reads, so that a client that gives up meanwhile leaves no pop or other write behind.
+//! Invariant (I-362): only a command without effect is repeated, and only while its client is known to wait.
+//! It waits with reads, so that a client that gives up meanwhile leaves no pop or other write behind.
 
 use super::session::Session;
 use crate::store::{LONG_LOCK_WAIT_MAX, StoreError};
@@ -33,9 +33,11 @@ impl<'a> LongLockWait<'a> {
     /// latest start of another attempt, if there was such a lock.
     pub(super) async fn outwait(&mut self, keys: &[Key]) -> Option<Instant> {
         let session = self.session;
-        if !session.is_known_connected() {
+        if !session.is_known_waiting() {
             return None;
         }
+        let detector = session.store().sockets().detector();
+        let stall_end = detector.last_end();
         let key = find_locked(session, keys).await?;
         let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + LONG_LOCK_WAIT_MAX);
         let is_released = tokio::select! {
@@ -46,6 +48,9 @@ impl<'a> LongLockWait<'a> {
         };
         if !is_released || !session.is_known_connected() {
             return None;
+        }
+        if detector.last_end() != stall_end {
+            return session.restart_after_stall().await;
         }
         session.waits.restart();
         Some(session.waits.start_by(Instant::now()))

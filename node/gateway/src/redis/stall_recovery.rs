@@ -16,6 +16,11 @@ impl Session {
         !self.client.details().library_name.starts_with(CLOSING_LIBRARY)
     }
 
+    /// Whether the client certainly still waits for its replies, so that a command may run late.
+    pub(crate) fn is_known_waiting(&self) -> bool {
+        self.is_known_connected() && !self.may_give_up_silently()
+    }
+
     /// Returns the latest start of another attempt, if a stall explains the temporary failure of the last.
     pub(crate) async fn restart_after_stall(&self) -> Option<Instant> {
         if self.may_give_up_silently() || !self.store().outwait_stall().await || !self.is_known_connected() {

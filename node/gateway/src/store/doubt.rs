@@ -39,6 +39,10 @@ impl Doubt {
         if store.outwait_stall().await {
             return persistence.is_awaited();
         }
+        let is_known_waiting = || persistence.is_known_waiting.is_some_and(|is_waiting| is_waiting());
+        if !is_known_waiting() {
+            return false;
+        }
         if !self.was_behind_long_lock && delivery.persistence_time() < PEEK_TIME_MIN {
             return false;
         }
@@ -50,6 +54,6 @@ impl Doubt {
         let is_behind_long_lock = store.has_long_lock(delivery.caller, delivery.keyspace, &execute.key).await;
         // The lock may have ended just after the last attempt.
         let was_behind_long_lock = std::mem::replace(&mut self.was_behind_long_lock, is_behind_long_lock);
-        (is_behind_long_lock || was_behind_long_lock) && persistence.is_awaited()
+        (is_behind_long_lock || was_behind_long_lock) && is_known_waiting()
     }
 }

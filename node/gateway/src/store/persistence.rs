@@ -25,6 +25,8 @@ pub(crate) struct Persistence<'a> {
     /// Tells whether a client is still connected. While one is, the other limits do not apply to a request
     /// whose reply is kept.
     pub has_client: Option<&'a dyn Fn() -> bool>,
+    /// Tells whether the client certainly has not given up. Only then may a write outwait a long lock.
+    pub is_known_waiting: Option<&'a dyn Fn() -> bool>,
     /// False if the sender knows that the reply need not be kept, although the commands suggest that. It
     /// saves the round that confirms the reply.
     pub may_keep_reply: bool,
@@ -41,7 +43,14 @@ impl Persistence<'_> {
 
     /// The limits for a write whose last attempt ends at `until`.
     pub(crate) fn until(until: Instant) -> Persistence<'static> {
-        Persistence { until, abandoned: None, has_client: None, may_keep_reply: true, is_patient: false }
+        Persistence {
+            until,
+            abandoned: None,
+            has_client: None,
+            is_known_waiting: None,
+            may_keep_reply: true,
+            is_patient: false,
+        }
     }
 
     /// Like [`Persistence::after`], but the write is also repeated for as long as `is_awaited` holds.

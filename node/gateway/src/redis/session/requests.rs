@@ -56,8 +56,12 @@ impl Session {
         self.count_write(&request);
         let AllowedRequest { caller, keyspace, .. } = &request;
         let has_client = || !self.parted.is_cancelled();
-        let persistence =
-            Persistence { has_client: persistence.has_client.or(Some(&has_client)), ..persistence };
+        let is_known_waiting = || self.is_known_waiting();
+        let persistence = Persistence {
+            has_client: persistence.has_client.or(Some(&has_client)),
+            is_known_waiting: Some(&is_known_waiting),
+            ..persistence
+        };
         let result =
             self.store().execute_persistently(caller, keyspace, key, commands, start_by, persistence).await;
         self.record_result(&request, result, Instant::now())
@@ -115,8 +119,10 @@ impl Session {
         is_awaited: Option<&dyn Fn() -> bool>,
     ) -> RequestResult {
         let has_client = || !self.parted.is_cancelled();
+        let is_known_waiting = || self.is_known_waiting();
+        let sent = request.of(key, commands);
         let result =
-            self.store().resume(request.of(key, commands), first, failure, is_awaited, &has_client).await;
+            self.store().resume(sent, first, failure, is_awaited, &has_client, &is_known_waiting).await;
         self.record_result(&request, result, Instant::now())
     }
 

@@ -25,6 +25,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+/// Names a library that closes its connection at a timeout.
+const HANDSHAKE: &str = "CLIENT SETINFO LIB-NAME redis-py";
 /// The time limit of a whole test.
 const TEST_TIME_MAX: Duration = Duration::from_secs(60);
 

@@ -32,8 +32,7 @@ fn pop_that_began_before_an_upgrade_never_asks_for_a_kept_reply() {
         assert_eq!(worker.read().await, Frame::bulk("a"));
         let is_kept = |attempt: &ClientRequest| matches!(attempt, ClientRequest::Execute(execute) if execute.request.keeping().is_some());
         let attempts = worker.fake.batches.take().concat();
-        // The second request looks for a long lock.
-        assert_eq!(Vec::from_iter(attempts.iter().map(is_kept)), [false; 3]);
+        assert_eq!(Vec::from_iter(attempts.iter().map(is_kept)), [false; 2]);
     });
 }
 

@@ -1,6 +1,6 @@
 //! Commands wait for the lock of a large transaction, as long as their clients do.
 
-use super::{Onset, is_error, popped, request, run, send};
+use super::{HANDSHAKE, Onset, is_error, popped, request, run, send};
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -21,6 +21,7 @@ fn commands_outwait_a_long_lock_and_run_once() {
     ];
     for (line, expected, length) in cases {
         run(async |worker, other, outage| {
+            worker.run(HANDSHAKE).await;
             outage.hold_long_lock(40);
             assert_eq!(worker.run(line).await, expected, "{line}");
             assert_eq!(other.run("LLEN jobs").await, Frame::Integer(length), "{line}");
@@ -32,6 +33,7 @@ fn commands_outwait_a_long_lock_and_run_once() {
 fn write_in_doubt_outwaits_a_long_lock_and_runs_once() {
     for onset in [Onset::LostRequest, Onset::LostReply] {
         run(async |worker, other, outage| {
+            worker.run(HANDSHAKE).await;
             outage.hold_long_lock_with(onset, 21);
             assert_eq!(worker.run("RPUSH jobs c").await, Frame::Integer(3));
             assert_eq!(other.run("LLEN jobs").await, Frame::Integer(3));
@@ -43,6 +45,7 @@ fn write_in_doubt_outwaits_a_long_lock_and_runs_once() {
 fn blocks_outwait_a_long_lock() {
     for lines in [["RPUSH jobs c", "LLEN jobs"], ["RPUSH jobs c", "INCRBY count 3"]] {
         run(async |worker, _, outage| {
+            worker.run(HANDSHAKE).await;
             outage.hold_long_lock(45);
             assert_eq!(worker.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(3); 2]));
         });
@@ -52,6 +55,7 @@ fn blocks_outwait_a_long_lock() {
 #[test]
 fn commands_behind_a_waiting_one_still_run() {
     run(async |worker, _, outage| {
+        worker.run(HANDSHAKE).await;
         outage.hold_long_lock(20);
         send(worker, "RPUSH jobs c\r\nRENAME jobs old\r\nLLEN old\r\n").await;
         for expected in [Frame::Integer(3), Frame::OK, Frame::Integer(3)] {
@@ -63,6 +67,8 @@ fn commands_behind_a_waiting_one_still_run() {
 #[test]
 fn blocked_worker_stays_blocked_during_a_long_lock() {
     run(async |worker, other, outage| {
+        worker.run(HANDSHAKE).await;
+        other.run(HANDSHAKE).await;
         send(worker, "BLPOP empty 0\r\n").await;
         sleep(Duration::from_secs(1)).await;
         outage.hold_long_lock(30);
@@ -75,6 +81,7 @@ fn blocked_worker_stays_blocked_during_a_long_lock() {
 fn pop_whose_client_leaves_during_a_long_lock_takes_nothing() {
     for line in ["LPOP jobs\r\n", "BLPOP jobs 1\r\n"] {
         run(async |worker, other, outage| {
+            worker.run(HANDSHAKE).await;
             outage.hold_long_lock(10);
             send(worker, line).await;
             sleep(Duration::from_millis(9900)).await;
@@ -88,6 +95,7 @@ fn pop_whose_client_leaves_during_a_long_lock_takes_nothing() {
 #[test]
 fn outage_after_a_long_lock_ends_the_wait() {
     run(async |worker, _, outage| {
+        worker.run(HANDSHAKE).await;
         outage.hold_long_lock(40);
         send(worker, "LLEN jobs\r\n").await;
         sleep(Duration::from_secs(10)).await;
@@ -95,4 +103,16 @@ fn outage_after_a_long_lock_ends_the_wait() {
         let reply = timeout(Duration::from_secs(8), worker.read()).await.unwrap();
         assert!(is_error(&reply, "TRYAGAIN") || is_error(&reply, "NOREPLICAS"), "{reply:?}");
     });
+}
+
+#[test]
+fn write_of_a_library_that_gives_up_silently_does_not_outwait_a_long_lock() {
+    for onset in [Onset::UnseenContention, Onset::LostRequest] {
+        run(async |worker, other, outage| {
+            outage.hold_long_lock_with(onset, 20);
+            assert!(worker.run("RPUSH jobs c").await.is_error());
+            sleep(Duration::from_secs(25)).await;
+            assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
+        });
+    }
 }

@@ -1,13 +1,12 @@
 //! Commands that are running when their node stalls (I-365). An outage stands for the time that passes.
 
-use super::{Onset, is_error, run, send};
+use super::{HANDSHAKE, Onset, is_error, run, send};
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::sleep;
 
 const STALL: Duration = Duration::from_secs(12);
-const HANDSHAKE: &str = "CLIENT SETINFO LIB-NAME redis-py";
 
 /// Commands that each add one item to the list `done`, with their number of replies.
 const WRITES: [(&str, usize); 5] = [
