@@ -23,10 +23,8 @@ pub(super) fn mark(views: &mut Vec<GenerationView>, before_ms: u64, now_ms: Opti
     while let Some((view, later)) = rest.split_first_mut() {
         view.absence = find(view, later, before_ms, now_ms);
         if let Some(absence) = view.absence {
-            // Retention deletes no point that is needed once a later generation is complete.
-            let is_superseded = later.iter().any(|view| view.is_complete_by(before_ms));
             view.hides_points |= absence.is_loss;
-            view.has_expired_points = !absence.is_loss && !is_superseded;
+            view.has_expired_points = !absence.is_loss;
         }
         rest = later;
     }

@@ -65,6 +65,11 @@ impl Survey {
         let mut numbers = self.numbers.clone();
         numbers.retain(|number| query.generation.is_none_or(|last| *number <= last));
         let has_all = numbers.len() == self.numbers.len();
+        // A later generation supplies no point, but may record a loss of the requested one.
+        let successor = self.numbers.iter().copied().filter(|number| !numbers.contains(number)).min();
+        if let Some(number) = successor {
+            views.extend(self.view(number, query.before_ms).await.ok());
+        }
         for number in numbers.into_iter().rev() {
             let view = match self.view(number, query.before_ms).await {
                 Ok(view) => view,
@@ -80,6 +85,7 @@ impl Survey {
         }
         views.reverse();
         absence::mark(&mut views, before_ms, has_all.then(now_ms));
+        views.retain(|view| query.generation.is_none_or(|last| view.number <= last));
         Ok(views)
     }
 
