@@ -68,7 +68,7 @@ impl Survey {
         // A later generation supplies no point, but may record a loss of the requested one.
         let successor = self.numbers.iter().copied().filter(|number| !numbers.contains(number)).min();
         if let Some(number) = successor {
-            views.extend(self.view(number, query.before_ms).await.ok());
+            views.push(self.view(number, query.before_ms).await?);
         }
         for number in numbers.into_iter().rev() {
             let view = match self.view(number, query.before_ms).await {
