@@ -27,6 +27,9 @@ decommission:
   # Deletes the volume claims of decommissioned nodes. If false, delete them yourself before you raise the node count again.
   # A claim with a quarantined data directory is kept, and gets the label anser/quarantined.
   deleteVolumes: true
+  # Whether the hooks may patch claims, to set that label. Without it, they refuse to drop a node whose claim needs the label.
+  # null: in an upgrade that drops a node, and with `helm template`. true: also in a rollback to this revision. false: never.
+  patchClaims: null
 # How long a Job waits for the nodes and for rebalancing.
 rebalanceTimeout: 24h
 

@@ -314,14 +314,20 @@ def check_refusals(plane: ControlPlane) -> None:
 
 
 def check_claim_permissions(plane: ControlPlane) -> None:
-    """The hooks may patch volume claims only in an upgrade that drops a node, or cannot know."""
+    """The hooks may patch volume claims only in an upgrade that drops a node, cannot know, or is told so."""
     labels = {"anser/dc": "dc1", "app.kubernetes.io/instance": "shrinking"}
     spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     claim = {"metadata": {"name": "data-shrinking-anser-dc1-3", "labels": labels}, "spec": spec}
     plane.request("POST", f"{CORE}/persistentvolumeclaims", claim)
     plane.request("POST", f"{CORE}/secrets", {"metadata": {"name": "shrinking-anser-node-keys"}})
     online = ("--is-upgrade", "--dry-run=server")
-    for nodes, options, may_patch in ((4, online, False), (3, online, True), (4, (), True)):
+    for nodes, options, may_patch in (
+        (4, online, False),
+        (3, online, True),
+        (4, (), True),
+        (4, (*online, "--set=decommission.patchClaims=true"), True),
+        (4, ("--set=decommission.patchClaims=false",), False),
+    ):
         objects = submit("shrinking", *DEFAULTS, f"--set=nodes={nodes}", *options)
         rules = [rule for item in objects for rule in item.get("rules") or []]
         (verbs,) = [rule["verbs"] for rule in rules if "persistentvolumeclaims" in rule["resources"]]

@@ -17,7 +17,11 @@ Installation has its own Job because a rollback reuses stored manifests, in whic
 {{- $setsLabels := or $labelsClaims $labelsPods }}
 {{- $claimVerbs := empty .Values.decommission.deleteVolumes | ternary (list "list") (list "list" "delete") }}
 {{- /* Helm's own account needs every permission that it grants, so other upgrades go without this one. */}}
-{{- if and $labelsClaims (include "anser.mayDropNode" .) }}
+{{- $patchesClaims := .Values.decommission.patchClaims }}
+{{- if not (kindIs "bool" $patchesClaims) }}
+{{- $patchesClaims = include "anser.mayDropNode" . }}
+{{- end }}
+{{- if and $labelsClaims $patchesClaims }}
 {{- $claimVerbs = append $claimVerbs "patch" }}
 {{- end }}
 {{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "persistentvolumeclaims") "verbs" $claimVerbs) }}

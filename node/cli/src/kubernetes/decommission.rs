@@ -129,7 +129,7 @@ async fn label_claim(api: &Api, claim: &str, quarantined: Option<&[String]>) -> 
         let Some(reason) = reason else { return Ok(()) };
         bail!(
             "this Job may not label the volume claim {claim}, {reason}; no node was removed; lower the node \
-             count with `helm upgrade`, or set decommission.deleteVolumes=false"
+             count with `helm upgrade --set decommission.patchClaims=true`, or set decommission.deleteVolumes=false"
         );
     }
     response.success().with_context(|| format!("cannot label the volume claim {claim}"))?;
