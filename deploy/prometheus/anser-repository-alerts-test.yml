@@ -168,6 +168,20 @@ tests:
               what_to_do: "The writer's log has the error. Check that its credentials may list and delete objects. See deploy/docs/backup.md#alerts."
       - {eval_time: 280m, alertname: AnserBackupRetentionFailing}
 
+  - name: a point in the future alerts until the writer is set back
+    interval: 1m
+    input_series:
+      - {series: 'anser_backup_point_timestamp_seconds{job="anser-backup", repository="s3://b/shop", part="1/1", kind="round"}', values: '90000x10 660+60x10'}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: AnserRestorePointInFuture
+        exp_alerts:
+          - exp_labels: {severity: ticket, repository: "s3://b/shop", part: 1/1}
+            exp_annotations:
+              summary: "the newest restore point of s3://b/shop is dated in the future"
+              what_to_do: "Check the clocks of the writer and the nodes. If they are right again, the writer's log names the --misdated that it needs. See deploy/docs/backup.md#alerts."
+      - {eval_time: 15m, alertname: AnserRestorePointInFuture}
+
   - name: one failed deletion does not alert
     interval: 1m
     input_series:

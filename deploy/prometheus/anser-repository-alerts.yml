@@ -28,6 +28,16 @@ groups:
           summary: "the newest exact point of {{ $labels.repository }} is {{ $value | humanizeDuration }} old"
           what_to_do: "The writer's log says why its snapshots fail. Check for nodes that restart or lack disk space. See deploy/docs/backup.md#alerts."
 
+      # The age of such a point is negative, so it would hide a writer that has stopped.
+      - alert: AnserRestorePointInFuture
+        expr: >-
+          max by (repository, part) (anser_backup_point_timestamp_seconds{job="anser-backup", kind="round"}) - time() > 60
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "the newest restore point of {{ $labels.repository }} is dated in the future"
+          what_to_do: "Check the clocks of the writer and the nodes. If they are right again, the writer's log names the --misdated that it needs. See deploy/docs/backup.md#alerts."
+
       - alert: AnserNoRestorePoint
         expr: >-
           max by (repository, part, kind) (max_over_time(anser_backup_point_timestamp_seconds{job="anser-backup"}[10m])) == 0
