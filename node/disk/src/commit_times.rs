@@ -29,8 +29,11 @@ impl CommitTimes {
         commits.push_back(CommitSpan { began, ended: None });
     }
 
+    /// Ends the oldest running commit.
     pub fn end(&self, ended: Instant) {
-        if let Some(commit) = self.lock().back_mut() {
+        let mut commits = self.lock();
+        let running = commits.iter_mut().rev().take_while(|commit| commit.ended.is_none());
+        if let Some(commit) = running.last() {
             commit.ended = Some(ended);
         }
     }
@@ -77,5 +80,9 @@ mod tests {
         assert_eq!(times.begun_by(at(running + 9)), Some(CommitSpan { began: at(running), ended: None }));
         assert_eq!(times.ended_by(at(running + 9)).unwrap().began, at(running - 10));
         assert_eq!((times.begun_by(at(9)), times.ended_by(at(13))), (None, None));
+
+        times.begin(at(running + 2));
+        times.end(at(running + 4));
+        assert_eq!(times.ended_by(at(running + 9)).unwrap().began, at(running), "commits end in order");
     }
 }

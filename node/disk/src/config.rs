@@ -18,6 +18,20 @@ pub enum CommitLog {
     Files,
 }
 
+/// The records that count as durable only once the witness is synced too. Their loss is then noticed even if
+/// a power failure and damage to the log's end coincide.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SyncWitness {
+    /// None.
+    Off,
+    /// Those of linearizable keyspaces. Consensus is unsafe if a replica forgets its vote.
+    #[default]
+    Linearizable,
+    /// All.
+    All,
+}
+
 /// Parameters of [`Disk::open`](super::Disk::open).
 #[derive(Clone, Debug)]
 pub struct DiskConfig {
@@ -35,8 +49,8 @@ pub struct DiskConfig {
     pub open_volumes_max: usize,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
-    /// Whether each commit also syncs the witness, which then knows every acknowledged record.
-    pub syncs_witness: bool,
+    /// The records that wait for a sync of the witness.
+    pub sync_witness: SyncWitness,
     /// Size at which a log segment is sealed.
     pub log_segment_bytes: u64,
     /// Log size above which the live records of the oldest segment are appended again, so that it can be
@@ -64,7 +78,7 @@ impl DiskConfig {
             volume_bytes_max: 16 << 20,
             open_volumes_max: 256,
             commit_log: CommitLog::default(),
-            syncs_witness: false,
+            sync_witness: SyncWitness::default(),
             log_segment_bytes: log::SEGMENT_BYTES_MAX,
             log_bytes_max: 512 << 20,
             compaction_free_bytes_min: 64 << 20,

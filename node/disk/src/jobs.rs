@@ -2,17 +2,20 @@
 
 use crate::volumes::VolumeWriter;
 use anser_machine::{
-    CompactionInputs, DiskClient, DiskRequest, FeedHorizons, FetchId, FrozenMemtable, Lsn, PartitionGroup,
-    TableId, UncompressedKeyspaces,
+    CompactionInputs, DiskClient, DiskRequest, FeedHorizons, Feedback, FetchId, FrozenMemtable, Lsn,
+    PartitionGroup, TableId, UncompressedKeyspaces,
 };
 use anser_model::merkle::TreeId;
 use anser_storage::compaction::Compaction;
+use anser_storage::store::cell::DurableCell;
+use anser_storage::store::frame::LogEnds;
 use anser_storage::store::log::LogEntry;
 use anser_storage::store::{CompactionError, StoreError};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 /// The actor that made a request, and its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,6 +44,32 @@ pub(super) enum CommitJob {
     Reclaim,
     /// Seal the open segment, then continue with [`TableJob::Sealed`].
     Seal,
+}
+
+/// A group that is durable in the log, and that the witness does not know yet.
+#[derive(Debug)]
+pub(super) struct SyncedGroup {
+    /// `None` if the group has written nothing.
+    pub written: Option<WrittenGroup>,
+    /// Whether the replies must wait for a sync of the witness.
+    pub syncs_witness: bool,
+    pub answers: BTreeMap<Origin, Vec<Feedback>>,
+    /// Jobs for the SSTable thread, which follow the replies.
+    pub for_tables: Vec<TableJob>,
+}
+
+/// The positions that the log has reached with a group.
+#[derive(Debug)]
+pub(super) struct WrittenGroup {
+    /// When the group was closed.
+    pub began: Instant,
+    pub segment: u64,
+    /// The number of pieces in that segment.
+    pub pieces: u64,
+    /// `None` until the log is protected.
+    pub ends: Option<LogEnds>,
+    /// The written slots, with their generations.
+    pub saves: Vec<(DurableCell, u64)>,
 }
 
 /// A job for the tail thread.

@@ -3,6 +3,7 @@
 //!
 //! - `anser-commit` writes everything queued during its previous sync as one log group, syncs once and
 //!   replies.
+//! - `anser-witness` syncs the witness and replies instead, while the next group is written.
 //! - `anser-tail` records the keys of those groups in the tail files.
 //! - `anser-tables` flushes memtables, installs compactions, recovers shards, prepares and drops log
 //!   segments, migrates, scrubs and rewrites volumes, and returns unused space to the file system.
@@ -77,7 +78,7 @@ mod witness;
 mod tests;
 
 pub use commit_times::CommitSpan;
-pub use config::{CommitLog, DiskConfig};
+pub use config::{CommitLog, DiskConfig, SyncWitness};
 pub use cpu_load::CpuCounters;
 pub use directory::{FORMAT, OpenError, quarantine, quarantined_directories};
 pub use handle::DiskHandle;

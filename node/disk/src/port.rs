@@ -3,7 +3,7 @@
 
 use super::affinity_queue::AffinityQueue;
 use super::commit_times::CommitTimes;
-use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, TableJob, TailJob};
+use super::jobs::{ActiveCompaction, CommitJob, FetchJob, Origin, SyncedGroup, TableJob, TailJob};
 use super::pins::SharedPins;
 use super::probes::DiskProbes;
 use super::queue::JobQueue;
@@ -12,7 +12,7 @@ use anser_machine::{DiskClient, Feedback, TableId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use tokio::sync::Notify;
 
@@ -28,6 +28,9 @@ pub trait FeedbackSink: Send + Sync {
 /// The job queues and the disk's status.
 pub(super) struct JobPort {
     pub commit: JobQueue<CommitJob>,
+    pub witness: JobQueue<SyncedGroup>,
+    /// The number of groups that the witness thread was given and has not answered.
+    pub unanswered_groups: AtomicUsize,
     pub tables: JobQueue<TableJob>,
     pub tail: JobQueue<TailJob>,
     /// Compactions that have begun, for the compaction threads.
@@ -58,6 +61,8 @@ impl JobPort {
     pub fn new(sink: Arc<dyn FeedbackSink>) -> JobPort {
         JobPort {
             commit: JobQueue::new(),
+            witness: JobQueue::new(),
+            unanswered_groups: AtomicUsize::new(0),
             tables: JobQueue::new(),
             tail: JobQueue::new(),
             compactions: JobQueue::new(),

@@ -139,8 +139,19 @@ impl Store {
     pub fn update_witness(&self, change: impl FnOnce(&mut SyncedPositions)) -> Result<(), StoreError> {
         let mut witness = lock(&self.witness);
         self.port.probes.delay();
-        witness.record(change)?;
-        if self.config.syncs_witness { witness.sync() } else { Ok(()) }
+        witness.record(change)
+    }
+
+    /// Makes the witness durable. Its lock excludes updates, which could tear the sector on its way to the
+    /// disk.
+    pub fn sync_witness(&self) -> Result<(), StoreError> {
+        lock(&self.witness).sync()
+    }
+
+    /// Blocks updates and syncs of the witness while the guard is held.
+    #[cfg(test)]
+    pub fn freeze_witness(&self) -> impl Sized {
+        lock(&self.witness)
     }
 
     /// Handles a failed write. If the disk is read-only or full, durable data is intact and reads continue.
@@ -160,7 +171,7 @@ impl Store {
     pub fn end(&self) {
         let sync = || {
             self.trees.sync()?;
-            lock(&self.witness).sync()?;
+            self.sync_witness()?;
             self.trees.check_blobs()
         };
         if self.port.accepts_writes()

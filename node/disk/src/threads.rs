@@ -13,6 +13,7 @@ mod scrubs;
 mod surveys;
 mod tables;
 mod tail;
+mod witness;
 
 use super::port::JobPort;
 use super::store::Store;
@@ -24,6 +25,7 @@ use std::thread::JoinHandle;
 #[derive(Debug, Default)]
 pub(super) struct Threads {
     commit: Option<JoinHandle<()>>,
+    witness: Option<JoinHandle<()>>,
     tables: Option<JoinHandle<()>>,
     tail: Option<JoinHandle<()>>,
     compact: Vec<JoinHandle<()>>,
@@ -34,6 +36,7 @@ pub(super) struct Threads {
 impl Threads {
     /// Starts all threads. After an error, call [`Threads::end`] to stop those already started.
     pub fn start(&mut self, store: &Arc<Store>) -> std::io::Result<()> {
+        self.witness = Some(spawn("anser-witness", store, witness::run)?);
         self.commit = Some(spawn("anser-commit", store, commit::run)?);
         self.tables = Some(spawn("anser-tables", store, tables::run)?);
         self.tail = Some(spawn("anser-tail", store, tail::run)?);
@@ -50,9 +53,11 @@ impl Threads {
 
     /// Lets the threads finish their queued jobs, and joins them.
     pub fn end(&mut self, port: &JobPort) {
-        // The order matters: commits queue jobs for the SSTable thread, and both for the tail thread.
+        // The order matters: each of the first threads queues jobs for those after it.
         port.commit.close();
         join(self.commit.take());
+        port.witness.close();
+        join(self.witness.take());
         port.tables.close();
         join(self.tables.take());
         port.tail.close();

@@ -2,9 +2,12 @@
 //! log and manifest.
 //!
 //! sled silently opens a corrupt file at an earlier state, which could undo acknowledged writes. The witness
-//! is written after each sync, so it is never ahead of the store. By default it is not synced each time, so
-//! it may lag. A store that is behind its witness has lost acknowledged data. Single trees can roll back too,
-//! and a rolled-back slot looks intact, so the witness also counts the writes of each slot.
+//! is written after each sync, so it is never ahead of the store. It is synced only for the records that
+//! [`SyncWitness`](crate::SyncWitness) selects, so it may lag. A store that is behind its witness has lost
+//! acknowledged data. Single trees can roll back too, and a rolled-back slot looks intact, so the witness
+//! also counts the writes of each slot.
+//!
+//! The file fits into one sector and is overwritten in place, so its sync needs no change of metadata.
 
 pub(super) use anser_storage::store::witness::{SyncedPositions, decode};
 

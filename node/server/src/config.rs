@@ -20,7 +20,7 @@ pub use paths::{locate, locate_argument};
 pub use size::ByteSize;
 pub use timers::TestingTimers;
 
-use crate::disk::{CommitLog, Space};
+use crate::disk::{CommitLog, Space, SyncWitness};
 use crate::duration::OrOff;
 use crate::platform;
 use anser_coordinator::CoordinatorPool;
@@ -115,8 +115,8 @@ pub struct NodeConfig {
     pub rebalance_bytes_per_second: Option<u64>,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
-    /// Whether each commit also syncs the witness file.
-    pub syncs_witness: bool,
+    /// The records that wait for a sync of the witness file.
+    pub sync_witness: SyncWitness,
     /// The settings of the gateway; `None` if it serves neither Redis clients nor the HTTP API.
     pub gateway: Option<GatewayConfig>,
     /// The settings of the HTTP API; `None` if it is off.
@@ -278,7 +278,7 @@ impl NodeConfig {
                 .map(check_rebalance_bandwidth)
                 .transpose()?,
             commit_log: raw.storage.commit_log.unwrap_or_default(),
-            syncs_witness: raw.storage.sync_witness.unwrap_or_default(),
+            sync_witness: raw.storage.sync_witness.unwrap_or_default(),
             gateway: None,
             api: None,
             log_level: raw.log.level.unwrap_or_else(|| "info".to_owned()),

@@ -16,11 +16,11 @@ use std::ops::RangeInclusive;
 const RECORDS: u64 = 40;
 const PAGE_BYTES: usize = 4096;
 
-fn written(lsn: u64) -> Bytes {
+pub(super) fn written(lsn: u64) -> Bytes {
     record::encode(&key(lsn as u32), &whole_state(lsn, noise(lsn, 1000)), Superseded::NOTHING).bytes
 }
 
-pub(super) fn write(node: &Node, lsns: RangeInclusive<u64>) {
+fn write(node: &Node, lsns: RangeInclusive<u64>) {
     for lsn in lsns {
         node.append(0, lsn, written(lsn));
         node.answers.durable(0, lsn);
@@ -65,15 +65,18 @@ fn files_below(dir: &Path, parts: &[&str]) -> Vec<PathBuf> {
     parts.iter().flat_map(|part| files_in(&dir.join("store").join(part))).collect()
 }
 
-/// Changes every copy of a record, by XOR with one of its bytes.
-pub(super) fn damage_record(dir: &Path, lsn: u64, mask: u8) {
-    let record = written(lsn);
+fn damage_record(dir: &Path, lsn: u64, mask: u8) {
+    damage_copies(dir, &written(lsn), mask);
+}
+
+/// Changes every copy of a record, by XOR with its middle byte.
+pub(super) fn damage_copies(dir: &Path, record: &[u8], mask: u8) {
     let mut copies = 0;
     for file in files_below(dir, &["log", "segments"]) {
         let mut content = fs::read(&file).unwrap();
-        let places: Vec<usize> = memmem::find_iter(&content, &record[..]).collect();
+        let places: Vec<usize> = memmem::find_iter(&content, record).collect();
         for at in places {
-            content[at + 500] ^= mask;
+            content[at + record.len() / 2] ^= mask;
             copies += 1;
         }
         fs::write(file, content).unwrap();

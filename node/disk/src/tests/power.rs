@@ -2,12 +2,10 @@
 
 mod recorder;
 mod volumes;
+mod witness;
 
 use super::conformance::OnDisk;
-use super::{
-    COMMIT_LOGS, CommitLog, DiskConfig, Node, config, copy, copy_witness, files_in, log_damage, old_layout,
-    open_with,
-};
+use super::{COMMIT_LOGS, CommitLog, Node, copy, copy_witness, files_in, old_layout};
 use crate::sled_trees::database::SledDatabase;
 use crate::sled_trees::pieces::TreePiece;
 use crate::store_trees::SEGMENTS;
@@ -194,30 +192,6 @@ fn small_syncs_rarely_extend_the_file_and_survive_power_cuts() {
             assert!(extensions < SYNCS / 2, "{extensions} syncs extended the file");
         }
         assert!(disk.lock().unwrap().cuts > 20);
-    });
-}
-
-#[test]
-fn synced_witness_reveals_damage_that_coincides_with_a_power_cut() {
-    recorder::for_each_seed(0..1, |_| {
-        for syncs_witness in [false, true] {
-            let temporary = tempfile::tempdir().unwrap();
-            let dir = temporary.path().join("data");
-            let node = open_with(&dir, &DiskConfig { syncs_witness, ..config() }).unwrap();
-            super::formats::upgrade_format(&node, Version::NEWEST);
-            log_damage::write(&node, 1..=1);
-            let witness_after_the_cut = recorder::synced_content(&dir.join("witness"));
-            node.close();
-
-            std::fs::write(dir.join("witness"), witness_after_the_cut).unwrap();
-            std::fs::remove_file(dir.join("store/tail/0")).unwrap();
-            log_damage::damage_record(&dir, 1, 0xff);
-            let node = super::open(&dir);
-            let records = node.recover(0).1;
-            let loss = records.last().and_then(|record| LossRecord::decode(&record.bytes));
-            assert_eq!(loss, syncs_witness.then_some(LossRecord::UnknownKeys));
-            node.close();
-        }
     });
 }
 

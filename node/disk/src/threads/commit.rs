@@ -6,9 +6,11 @@
 //! 1. Collects the shards' log records and the writes of *slots*, the actors' small durable values.
 //! 2. Appends the records to the open *segment* of the commit log, and syncs.
 //! 3. Updates the *witness*, a file with the synced positions, by which recovery notices a log that has lost
-//!    its end.
+//!    its end. Some records also need a sync of it.
 //! 4. Tells each shard its last durable log position. Only then does the shard acknowledge its writes as
 //!    durable.
+//!
+//! The [witness thread](super::witness) may take over the last two steps.
 //!
 //! A *protected* log also keeps a second copy of each slot, and lists its durable records in the *tail*. A
 //! failed write or sync ends the thread.
@@ -16,8 +18,9 @@
 mod pacing;
 mod transactions;
 
+use super::witness;
 use crate::cpu_load::CpuLoad;
-use crate::jobs::{CommitJob, Origin, TableJob, TailJob, TreeDrop, shard_of};
+use crate::jobs::{CommitJob, Origin, SyncedGroup, TableJob, TailJob, TreeDrop, WrittenGroup, shard_of};
 use crate::sled_trees::garbage;
 use crate::store::Store;
 use anser_machine::{DiskClient, DiskRequest, Feedback, Lsn, SlotName};
@@ -64,6 +67,8 @@ struct Group {
     shards: BTreeMap<u32, (Lsn, u64)>,
     durable: BTreeMap<Origin, Lsn>,
     answers: BTreeMap<Origin, Vec<Feedback>>,
+    written: Option<WrittenGroup>,
+    syncs_witness: bool,
     saves: bool,
     seals: bool,
     raises_format: bool,
@@ -143,20 +148,9 @@ fn commit(
             let frames = protection.complete(&mut store.log_files(), &group.content, group.saved.as_ref())?;
             store.port.tail.push([TailJob::Append { segment, frames }]);
         }
-        store.update_witness(|positions| {
-            positions.segment = segment;
-            positions.pieces = pieces;
-            if let Some(protection) = protection.as_ref() {
-                positions.logged(protection.durable());
-            }
-            for stale in &group.stale {
-                let (cell, generation) = stale.replaced_in();
-                positions.saved(cell, generation);
-            }
-        })?;
-        let ended = Instant::now();
-        store.port.commit_times.end(ended);
-        metrics::histogram!("anser_commit_seconds").record((ended - began).as_secs_f64());
+        let ends = protection.as_ref().map(|protection| protection.durable().clone());
+        let saves = group.stale.iter().map(StalePieces::replaced_in).collect();
+        group.written = Some(WrittenGroup { began, segment, pieces, ends, saves });
         metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
     }
     if group.raises_format && protection.is_none() && store.may_protect_log() {
@@ -170,7 +164,7 @@ fn commit(
         seal_early(store, open)?;
     }
     let bytes = group.content.len();
-    group.answer(store)?;
+    group.answer(store, jobs.len() > 0)?;
     if bytes >= COLLECT_AFTER_BYTES {
         garbage::collect();
     }
@@ -215,6 +209,9 @@ impl Group {
     ) -> Result<(), StoreError> {
         match request {
             DiskRequest::Append(record) => {
+                if !self.syncs_witness {
+                    self.syncs_witness = witness::is_needed(store.config.sync_witness, &record.bytes);
+                }
                 self.record_bytes += record.bytes.len() as u64;
                 self.put(shard_of(origin)?, record.lsn, record.bytes);
                 self.records += 1;
@@ -273,16 +270,19 @@ impl Group {
         self.content.push(shard, lsn, record);
     }
 
-    /// Sends the replies and follow-up jobs. Call it after the sync.
-    fn answer(mut self, store: &Store) -> Result<(), StoreError> {
+    /// Passes on the replies and follow-up jobs. Call it after the sync.
+    fn answer(mut self, store: &Store, has_more_jobs: bool) -> Result<(), StoreError> {
         for (origin, through) in self.durable {
             self.answers.entry(origin).or_default().push(Feedback::Durable { through });
         }
-        for (origin, feedback) in self.answers {
-            store.port.feed(origin, feedback);
-        }
-        let relocated = self.relocated.into_iter().map(|segment| TableJob::Relocated { segment });
-        store.port.tables.push(self.for_tables.into_iter().chain(relocated));
+        self.for_tables.extend(self.relocated.into_iter().map(|segment| TableJob::Relocated { segment }));
+        let synced = SyncedGroup {
+            written: self.written,
+            syncs_witness: self.syncs_witness,
+            answers: self.answers,
+            for_tables: self.for_tables,
+        };
+        witness::submit(store, synced, has_more_jobs)?;
         self.stale.into_iter().try_for_each(|stale| stale.sweep(&store.trees))
     }
 }

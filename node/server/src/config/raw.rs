@@ -1,7 +1,7 @@
 //! The unvalidated structure of `node.toml`. Every key is optional, and unknown keys are rejected.
 
 use super::{ByteSize, LogFormat};
-use crate::disk::CommitLog;
+use crate::disk::{CommitLog, SyncWitness};
 use crate::duration::OrOff;
 use anser_gateway::http::HostPattern;
 use anser_model::KeyspaceName;
@@ -61,7 +61,7 @@ section!(Limits {
     wan_bandwidth: ByteSize,
     rebalance_bandwidth: ByteSize
 });
-section!(Storage { commit_log: CommitLog, sync_witness: bool });
+section!(Storage { commit_log: CommitLog, sync_witness: SyncWitness });
 section!(Redis {
     keyspaces: Vec<KeyspaceName>,
     conditional: Conditional,
@@ -80,7 +80,12 @@ section!(Redis {
 });
 section!(Api { max_connections: NonZeroUsize, idle_timeout: OrOff });
 section!(Log { level: String, format: LogFormat, slow_request: OrOff });
-section!(Testing { retry_window: String, disk_timeout: String, request_timeout: String });
+section!(Testing {
+    retry_window: String,
+    disk_timeout: String,
+    request_timeout: String,
+    unsized_bytes: NonZeroUsize
+});
 
 /// The names of all sections and their keys.
 pub(super) const SETTINGS: [(&str, &[&str]); 10] = [

@@ -29,7 +29,7 @@ pub(super) fn open(
         volume_bytes_max: budget.volume,
         open_volumes_max: open_files::reserve_volumes(config),
         commit_log: config.commit_log,
-        syncs_witness: config.syncs_witness,
+        sync_witness: config.sync_witness,
         log_segment_bytes: budget.log_segment,
         log_bytes_max: budget.log,
         compaction_free_bytes_min: disk_space::compaction_free_bytes_min(reserve(config, shards)),

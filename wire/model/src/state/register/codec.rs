@@ -126,6 +126,12 @@ impl Register {
         Register::read(&mut ByteReader::new(body), |_| Bytes::new())?.accepted?.pending
     }
 
+    /// Whether an encoded state is a register, from its first byte.
+    #[inline]
+    pub fn is_encoded_in(state: &[u8]) -> bool {
+        state.first() == Some(&KIND)
+    }
+
     /// Decodes a state only if it is a register with a [`Backing`].
     pub fn decode_if_backed(state: &Bytes) -> Option<Register> {
         let body = state.strip_prefix(&[KIND])?;
