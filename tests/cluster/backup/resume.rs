@@ -44,6 +44,34 @@ fn repetition_skips_only_the_keys_that_are_unchanged() {
     run(command, &backup[..backup.len() - 1]).exits(2).reports(&["cannot record the progress", "truncated"]);
 }
 
+/// A level that no keyspace can meet stops the restore between a keyspace's creation and its first key.
+#[test]
+fn repetition_completes_the_definition_of_the_keyspace_that_it_has_begun() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    let file = path_in(cluster.scratch(), "backup");
+    cluster.cli("keyspace create app --feed 1h --set-order timestamp --ttl 1d").exits(0);
+    cluster.cli("put app/key value").exits(0);
+    cluster.cli(&format!("backup {file}")).exits(0);
+    let definition = |name: &str| {
+        let shown = cluster.cli(&format!("keyspace show {name} --json")).exits(0).json();
+        ["feed", "set_order", "ttl"].map(|field| shown[field].clone())
+    };
+    // What returns each target to its state after the first change of the ring.
+    for (target, rewind) in [("copy", "--feed off --set-order executor"), ("default", "--feed off --ttl off")]
+    {
+        let restore = format!("restore {file} --keyspace app --into {target} --overwrite");
+        cluster.cli(&format!("{restore} --consistency 9")).exits(2);
+        assert_eq!(records(&cluster), 1);
+        cluster.cli(&format!("keyspace alter {target} {rewind}")).exits(0);
+        cluster.cli(&restore).exits(0);
+        assert_eq!(definition(target), definition("app"));
+        assert_eq!(records(&cluster), 0);
+    }
+    cluster.cli("keyspace create own --ttl 1d").exits(0);
+    let restore = format!("restore {file} --keyspace app --into own --overwrite");
+    cluster.cli(&restore).exits(0).reports(&["feed is off instead of 1h"]);
+}
+
 #[test]
 #[ignore = "waits for several outages or moves of replicas"]
 fn changes_of_the_ring_wait_for_a_majority() {

@@ -2,6 +2,7 @@
 //!
 //! Invariant (I-396): nothing changes until every keyspace has passed its checks.
 
+use super::creation::CreationIntent;
 use super::fitness::{self, Demand};
 use super::others::{self, KeyLists, OtherKeys};
 use super::parts;
@@ -216,9 +217,12 @@ impl<'a> CheckedRestore<'a> {
     /// Makes the first change: creates the missing keyspaces.
     pub async fn prepare_targets(&self) -> Result<Vec<RestoreTarget>, Failure> {
         let RestoreOptions { overwrite, consistency, .. } = *self.options;
+        let cluster = || async { Ok::<_, Failure>(self.client.cluster().await?) };
+        let cluster_id = self.patience.retry(is_outage, cluster).await?.id;
         let mut targets = Vec::new();
         for (definition, demand) in self.definitions.iter().zip(self.demands()) {
             let name = &definition.name;
+            let intent = CreationIntent::open(record::directory().as_deref(), &cluster_id, definition);
             let preparation = TargetPreparation {
                 client: self.client,
                 definition,
@@ -226,7 +230,8 @@ impl<'a> CheckedRestore<'a> {
                 demand,
                 overwrite,
                 level: consistency,
-                may_have_created: AtomicBool::new(false),
+                may_have_created: AtomicBool::new(intent.is_resumed),
+                intent,
             };
             let target = self.patience.retry(is_outage, || preparation.run()).await;
             targets.push(target.map_err(|failure| failure.at(format_args!("keyspace {name}")))?);

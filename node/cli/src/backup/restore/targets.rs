@@ -1,5 +1,6 @@
 //! Prepares the keyspaces of a restore: checks the existing ones, and creates the missing ones.
 
+use super::creation::CreationIntent;
 use super::fitness::Demand;
 use crate::bulk::preflight;
 use crate::bulk::saved::SavedKeyspace;
@@ -21,9 +22,10 @@ const CREATE_ATTEMPTS_MAX: usize = 64;
 #[derive(Clone, Debug)]
 pub(super) struct RestoreTarget {
     pub name: KeyspaceName,
-    /// Whether this restore created it.
+    /// Whether this restore created it, or an interrupted one that left it empty.
     pub is_created: bool,
     pub model: KeyModel,
+    pub intent: CreationIntent,
 }
 
 /// The work that makes one keyspace ready. It can be repeated after any failure.
@@ -37,6 +39,7 @@ pub(super) struct TargetPreparation<'a> {
     pub level: Level,
     /// Whether an earlier attempt has created the keyspace, or has had an unknown outcome.
     pub may_have_created: AtomicBool,
+    pub intent: CreationIntent,
 }
 
 /// Fails if one of the `existing` keyspaces is a target, and holds keys.
@@ -65,9 +68,10 @@ impl TargetPreparation<'_> {
         let name = definition.name.clone();
         let is_created = match self.existing {
             None => self.create().await?,
-            Some(existing) => {
-                adopt(client, existing, definition, &self.demand, level).await.map(|()| false)?
+            Some(existing) if self.intent.is_resumed && is_made_from(existing, definition) => {
+                self.complete(existing).await?
             }
+            Some(existing) => self.adopt(existing).await.map(|()| false)?,
         };
         require_level(client, &name, level).await?;
         let all = preflight::definitions(client).await?;
@@ -80,7 +84,7 @@ impl TargetPreparation<'_> {
                 "warning: keyspace {name} is not linearizable, so it has no revisions and no conditional writes"
             ));
         }
-        Ok(RestoreTarget { name, is_created, model: KeyModel::of(actual) })
+        Ok(RestoreTarget { name, is_created, model: KeyModel::of(actual), intent: self.intent.clone() })
     }
 
     /// Creates the keyspace with the closest properties that the cluster accepts. Returns false if a
@@ -88,6 +92,7 @@ impl TargetPreparation<'_> {
     async fn create(&self) -> Result<bool, Failure> {
         let TargetPreparation { client, definition, .. } = *self;
         let mut properties = definition.properties.clone();
+        self.intent.store();
         let mut result = self.request_creation(properties.clone()).await;
         for _ in 1..CREATE_ATTEMPTS_MAX {
             match &result {
@@ -99,9 +104,69 @@ impl TargetPreparation<'_> {
             }
             result = self.request_creation(properties.clone()).await;
         }
-        explain(client, result).await.map_err(|failure| failure.at("cannot create it"))?;
+        let created = explain(client, result).await;
+        // An operator may answer a refusal by creating the keyspace.
+        if created.is_err() && !self.may_have_created.load(Ordering::Relaxed) {
+            self.intent.remove();
+        }
+        created.map_err(|failure| failure.at("cannot create it"))?;
         restore_options(client, definition).await?;
         restore_feed(client, definition).await.map(|()| true)
+    }
+
+    /// Sets what an interrupted creation has left unset. Returns whether the keyspace is still empty.
+    async fn complete(&self, existing: &SavedKeyspace) -> Result<bool, Failure> {
+        let TargetPreparation { client, definition, level, .. } = *self;
+        if existing.options.is_empty() {
+            restore_options(client, definition).await?;
+        }
+        if existing.feed_ms.is_none() {
+            restore_feed(client, definition).await?;
+        }
+        Ok(!holds_keys(client, &existing.name, level).await?)
+    }
+
+    /// `default` cannot be created, so it takes the backup's properties if it is empty and was never altered.
+    /// The properties of a linearizable keyspace were not chosen for an available one.
+    async fn adopt(&self, existing: &SavedKeyspace) -> Result<(), Failure> {
+        let TargetPreparation { client, definition, level, .. } = *self;
+        let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
+        let mut properties = alterable(definition.properties.clone());
+        // The collections were found to fit the present setting.
+        if self.demand.keys.with_collections > 0 {
+            properties.blind = existing.properties.blind;
+        }
+        let has_nothing_new = properties == alterable(existing.properties.clone())
+            && definition.feed_ms.is_none()
+            && definition.options.is_empty();
+        let mut initial = SavedKeyspace::new(&Keyspace::first(), Mode::Available);
+        // The properties are altered last.
+        if self.intent.is_resumed {
+            initial.feed_ms = existing.feed_ms;
+            initial.options.clone_from(&existing.options);
+        }
+        if *existing != initial
+            || definition.is_linearizable
+            || has_nothing_new
+            || holds_keys(client, &existing.name, level).await?
+        {
+            return Ok(());
+        }
+        self.intent.store();
+        restore_options(client, definition).await?;
+        restore_feed(client, definition).await?;
+        let mut result = client.alter_keyspace(&existing.name, properties.clone()).await;
+        // Once for the read level, and once for the write level.
+        for _ in 0..2 {
+            if matches!(&result, Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal)) {
+                result = client.alter_keyspace(&existing.name, properties.clone()).await;
+            }
+        }
+        match result {
+            // Restoring the data needs no operator's certificate. The difference is reported.
+            Err(RingError::NotAllowed) => Ok(()),
+            result => explain(client, result).await,
+        }
     }
 
     /// Succeeds too if the keyspace exists because of an earlier attempt.
@@ -161,45 +226,13 @@ async fn restore_feed(client: &Client, definition: &SavedKeyspace) -> Result<(),
     }
 }
 
-/// `default` cannot be created, so it takes the backup's properties if it is empty and was never altered.
-/// The properties of a linearizable keyspace were not chosen for an available one.
-async fn adopt(
-    client: &Client,
-    existing: &SavedKeyspace,
-    definition: &SavedKeyspace,
-    demand: &Demand,
-    level: Level,
-) -> Result<(), Failure> {
-    let alterable = |properties| Properties { replicas: None, conflicts: None, ..properties };
-    let mut properties = alterable(definition.properties.clone());
-    // The collections were found to fit the present setting.
-    if demand.keys.with_collections > 0 {
-        properties.blind = existing.properties.blind;
-    }
-    let has_nothing_new = properties == alterable(existing.properties.clone())
-        && definition.feed_ms.is_none()
-        && definition.options.is_empty();
-    if *existing != SavedKeyspace::new(&Keyspace::first(), Mode::Available)
-        || definition.is_linearizable
-        || has_nothing_new
-        || holds_keys(client, &existing.name, level).await?
-    {
-        return Ok(());
-    }
-    restore_options(client, definition).await?;
-    restore_feed(client, definition).await?;
-    let mut result = client.alter_keyspace(&existing.name, properties.clone()).await;
-    // Once for the read level, and once for the write level.
-    for _ in 0..2 {
-        if matches!(&result, Err(RingError::Refused(refusal)) if adapt(&mut properties, refusal)) {
-            result = client.alter_keyspace(&existing.name, properties.clone()).await;
-        }
-    }
-    match result {
-        // Restoring the data needs no operator's certificate. The difference is reported.
-        Err(RingError::NotAllowed) => Ok(()),
-        result => explain(client, result).await,
-    }
+/// Whether a keyspace can be the result of creating `definition`, with any [adaptation](adapt).
+fn is_made_from(existing: &SavedKeyspace, definition: &SavedKeyspace) -> bool {
+    let fixed = |saved: &SavedKeyspace| {
+        let properties = Properties { replicas: None, read: None, write: None, ..saved.properties.clone() };
+        (properties, saved.is_linearizable, saved.is_grouped)
+    };
+    existing.name != KeyspaceName::default() && fixed(existing) == fixed(definition)
 }
 
 /// Changes the properties that do not fit this cluster. Returns false if the refusal has another cause.
