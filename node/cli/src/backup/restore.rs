@@ -5,6 +5,7 @@
 //! one; and files and repositories, unlike pipes, are verified completely before anything changes.
 
 mod access;
+mod creation;
 mod fitness;
 mod keys;
 mod others;
@@ -33,7 +34,7 @@ use anser_model::KeyspaceId;
 use keys::{BackupKeys, RestoreCounts};
 use others::{Deletions, OtherKeys};
 use plan::{CheckedRestore, RestoreOptions};
-use point::{PointArgs, PointRequest, VerifiedPoints};
+use point::{PointArgs, PointRequest, RulesUse, VerifiedPoints};
 use record::RestoreRecord;
 #[cfg(feature = "fuzzing")]
 pub use record::read_restore_record;
@@ -148,7 +149,7 @@ impl RestoreArgs {
         let request = PointRequest {
             clock,
             keyspaces: &self.selection.keyspace,
-            needs_access: self.reason_to_skip_access().is_none(),
+            rules: self.rules_use(),
             overwrites: self.options.overwrite,
             retry_for: self.options.retry_for,
         };
@@ -235,6 +236,7 @@ impl RestoreArgs {
         let keyspace_ids = checked.keyspace_ids().await?;
         let access = self.restore_access(client, profile, &checked, &created).await?;
         self.advise_grants(client, &checked, &created).await;
+        targets.iter().for_each(|target| target.intent.remove());
         let mut running = RunningRestore {
             args: self,
             targets: self.open_targets(client, &targets, &checked),
@@ -256,6 +258,16 @@ impl RestoreArgs {
         match (report.print(self.client.json), shortfall) {
             (Err(refused), Some(shortfall)) => Err(refused.and(shortfall)),
             (printed, shortfall) => printed.and(shortfall.map_or(Ok(()), Err)),
+        }
+    }
+
+    fn rules_use(&self) -> RulesUse {
+        if self.no_access || self.selection.into.is_some() {
+            RulesUse::Report
+        } else if self.reason_to_skip_access().is_some() {
+            RulesUse::Advice
+        } else {
+            RulesUse::Restore
         }
     }
 
@@ -299,13 +311,12 @@ impl RestoreArgs {
     /// Names the saved grants that the new keyspaces still lack.
     async fn advise_grants(&self, client: &Client, checked: &CheckedRestore<'_>, created: &[KeyspaceName]) {
         let Some(rules) = SavedRules::newest(checked.sources.iter().map(OpenedBackup::rules)) else { return };
-        if self.no_access || self.selection.into.is_some() {
+        if self.rules_use() == RulesUse::Report {
             return;
         }
         // A failure costs only the advice.
         let replacements = checked.replacements().await.unwrap_or_default();
-        let keyspaces = replacements.into_iter().chain(created.iter().cloned()).collect();
-        access::advise_grants(client, &rules, &keyspaces).await;
+        access::advise_grants(client, &rules, &replacements, created).await;
     }
 
     fn open_targets(

@@ -121,6 +121,7 @@ impl Preamble {
             last_segment: self.number,
             last_ms: self.time_ms,
             keep_for_ms: None,
+            access: self.progress.access_date(),
         }
     }
 

@@ -16,6 +16,20 @@ pub use choice::{
 };
 pub use survey::{Damage, Survey};
 
+/// Why newer access rules than those that were found may have existed.
+#[derive(Debug)]
+pub enum AccessLoss {
+    Damaged(SegmentError),
+    /// A later generation records rules of this time, which no segment has any more.
+    Recorded {
+        time_ms: u64,
+    },
+    /// This generation is missing, and no later one records whether it had rules.
+    Unrecorded {
+        generation: u64,
+    },
+}
+
 impl Repository {
     /// The generations after the oldest one that are missing, and those that lack their last segments.
     pub async fn absences(&self) -> Result<Vec<Absence>, Failure> {
@@ -52,27 +66,53 @@ impl Repository {
         Ok(None)
     }
 
-    /// The generation and the segment with the newest access rules. `on_damage` gets the
-    /// damage that may hide newer ones.
+    /// The generation and the segment with the newest access rules. `on_loss` gets each sign of newer ones
+    /// (I-460).
     pub async fn find_access(
         &self,
-        mut on_damage: impl FnMut(SegmentError),
+        mut on_loss: impl FnMut(AccessLoss),
     ) -> Result<Option<(Generation, SavedAccess)>, Failure> {
         let mut newest: Option<(Generation, SavedAccess)> = None;
+        let mut found = None;
+        let mut recorded = None;
+        let mut successor = None;
         for number in self.generations().await?.into_iter().rev() {
             let generation = self.generation(number).await?;
-            let Some(last) = self.last_readable(&generation, &mut on_damage).await? else { continue };
-            if let Some(access) = last.progress.access
-                && newest.as_ref().is_none_or(|(_, newest)| newest.time_ms < access.time_ms)
-            {
-                newest = Some((generation, access));
+            if generation.segments.is_empty() {
+                continue;
+            }
+            if recorded.is_none() && successor.is_some_and(|successor| number + 1 < successor) {
+                on_loss(AccessLoss::Unrecorded { generation: number + 1 });
+            }
+            successor = Some(number);
+            let last = self.last_readable(&generation, |damage| on_loss(AccessLoss::Damaged(damage))).await?;
+            let Some(last) = last else { continue };
+            recorded = recorded.max(last.progress.access_date());
+            if found < last.progress.own_access_date() {
+                found = last.progress.own_access_date();
+                newest = last.progress.access.map(|access| (generation, access));
             }
             // The predecessor of an incomplete generation is still being written.
-            if newest.is_some() && last.progress.complete_ms.is_some() {
+            if newest.is_some() && found == recorded && last.progress.complete_ms.is_some() {
                 break;
             }
         }
+        if let Some(date) = recorded.filter(|_| found < recorded) {
+            on_loss(AccessLoss::Recorded { time_ms: date.time_ms });
+        }
         Ok(newest)
+    }
+
+    /// When the newest access rules were saved, if the repository has lost them.
+    pub async fn lost_access_ms(&self) -> Result<Option<u64>, Failure> {
+        let mut lost_ms = None;
+        self.find_access(|loss| {
+            if let AccessLoss::Recorded { time_ms } = loss {
+                lost_ms = Some(time_ms);
+            }
+        })
+        .await?;
+        Ok(lost_ms)
     }
 
     /// The last intact preamble of a generation. `on_damage` gets the damage of the later ones.

@@ -9,7 +9,7 @@ use crate::bulk::preflight;
 use crate::failure::Failure;
 use crate::output;
 use crate::ring_error::explain;
-use anser_client::access::{Access, CertificateName, Permission, Rights};
+use anser_client::access::{Access, AccessList, CertificateName, Permission, Rights};
 use anser_client::{Client, KeyspaceName};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct SavedRules {
     /// When they were read from the cluster.
     pub time_ms: u64,
+    /// Whether the repository may have lost newer ones.
+    pub may_be_outdated: bool,
     rights: BTreeMap<CertificateName, Rights>,
     /// The point's rules for each dropped keyspace whose name these rules give to a newer keyspace.
     replaced: BTreeMap<KeyspaceName, SavedRules>,
@@ -31,12 +33,13 @@ pub(super) struct AccessReport {
     restored: Vec<CertificateName>,
     /// The other saved names, each with the reason.
     not_restored: Vec<(CertificateName, String)>,
+    may_be_outdated: bool,
 }
 
 impl SavedRules {
     pub fn of_header(header: &BackupHeader) -> SavedRules {
         let rights = header.access.iter().map(|(name, rights)| (name.clone(), rights.clone()));
-        SavedRules { time_ms: header.started_at_ms, rights: rights.collect(), replaced: BTreeMap::new() }
+        SavedRules { time_ms: header.started_at_ms, rights: rights.collect(), ..SavedRules::default() }
     }
 
     /// The rules of a repository's segment. `time_ms` is 0 for those that only stand in for newer ones.
@@ -44,9 +47,11 @@ impl SavedRules {
         SavedRules { time_ms, ..SavedRules::of_header(header) }
     }
 
-    /// The newest rules that list any name. A writer without an operator's certificate saves none.
+    /// The newest rules that list any name, or stand in for lost ones. A writer without an operator's
+    /// certificate saves none.
     pub fn newest(all: impl IntoIterator<Item = SavedRules>) -> Option<SavedRules> {
-        all.into_iter().filter(|rules| !rules.rights.is_empty()).max_by_key(|rules| rules.time_ms)
+        let telling = all.into_iter().filter(|rules| !rules.rights.is_empty() || rules.may_be_outdated);
+        telling.max_by_key(|rules| rules.time_ms)
     }
 
     /// Takes the grants of a dropped keyspace from earlier rules. Revoked and unrestricted names stay so.
@@ -86,6 +91,31 @@ impl SavedRules {
         }
         found
     }
+
+    /// The saved grants that a new keyspace lacks in the cluster's `list` (I-462). `is_created` says whether
+    /// this restore has made the keyspace.
+    pub fn missing_grants(
+        &self,
+        keyspace: &KeyspaceName,
+        is_created: bool,
+        list: &AccessList,
+    ) -> Vec<(&CertificateName, Permission)> {
+        let has_grant = |rights: &Rights| rights.grants().any(|(granted, _)| granted == keyspace);
+        // The grants of any other keyspace are an operator's choice.
+        let is_chosen = !is_created && list.iter().any(|(_, rights)| has_grant(rights));
+        if is_chosen || self.may_be_outdated {
+            return Vec::new();
+        }
+        let mut grants = self.replaced.get(keyspace).unwrap_or(self).grants_of(keyspace);
+        grants.retain(|(name, _)| {
+            let is_restricted = |rights: &Rights| matches!(rights, Rights::Granted(_));
+            self.rights.get(*name).is_some_and(is_restricted)
+                && list
+                    .rights(name.as_str())
+                    .is_some_and(|rights| is_restricted(rights) && !has_grant(rights))
+        });
+        grants
+    }
 }
 
 impl AccessReport {
@@ -93,20 +123,30 @@ impl AccessReport {
     pub fn skipped(saved: &SavedRules, reason: &str) -> AccessReport {
         output::note(&format!("warning: the backup's grants and revocations are not restored: {reason}"));
         let not_restored = saved.rights.keys().map(|name| (name.clone(), reason.to_owned()));
-        AccessReport { restored: Vec::new(), not_restored: not_restored.collect() }
+        AccessReport { not_restored: not_restored.collect(), ..AccessReport::default() }
     }
 
     pub fn json(&self) -> Value {
         let not_restored =
             self.not_restored.iter().map(|(name, reason)| json!({ "name": name, "reason": reason }));
-        json!({ "restored": self.restored, "not_restored": not_restored.collect::<Vec<_>>() })
+        let mut report =
+            json!({ "restored": self.restored, "not_restored": not_restored.collect::<Vec<_>>() });
+        if let Some(fields) = report.as_object_mut().filter(|_| self.may_be_outdated) {
+            fields.insert("may_be_outdated".to_owned(), true.into());
+        }
+        report
     }
 
     pub fn line(&self) -> String {
         let restored = self.restored.len();
-        match restored + self.not_restored.len() {
+        let line = match restored + self.not_restored.len() {
             0 => "the backup has no grants or revocations".to_owned(),
             saved => format!("restored the grants or revocations of {restored} of {saved} names"),
+        };
+        if self.may_be_outdated {
+            format!("{line}; newer ones may be lost, so check `anser access list`")
+        } else {
+            line
         }
     }
 }
@@ -139,7 +179,7 @@ pub(super) async fn restore(
     warn_unconfirmed(&unconfirmed);
     let keyspaces = preflight::definitions(client).await?;
     let exists = |name: &KeyspaceName| keyspaces.iter().any(|keyspace| keyspace.name == *name);
-    let mut report = AccessReport::default();
+    let mut report = AccessReport { may_be_outdated: saved.may_be_outdated, ..AccessReport::default() };
     for (name, rights) in &saved.rights {
         let actual = list.rights(name.as_str());
         if actual == Some(rights) {
@@ -188,24 +228,27 @@ async fn grant_again(
 
 /// Names the commands that return the saved grants which these new keyspaces lack. A repeated restore cannot
 /// do that, since the keyspaces then hold keys.
-pub(super) async fn advise_grants(client: &Client, saved: &SavedRules, keyspaces: &BTreeSet<KeyspaceName>) {
+pub(super) async fn advise_grants(
+    client: &Client,
+    saved: &SavedRules,
+    replacements: &[KeyspaceName],
+    created: &[KeyspaceName],
+) {
+    let keyspaces: BTreeSet<&KeyspaceName> = replacements.iter().chain(created).collect();
     if keyspaces.is_empty() {
         return;
     }
     // Only an operator can read the rules, or grant anything.
     let Ok(Access { list, .. }) = client.access().await else { return };
     for keyspace in keyspaces {
-        let lacks_grant = |name: &CertificateName| matches!(list.rights(name.as_str()), Some(Rights::Granted(grants)) if !grants.contains_key(keyspace));
         let mut commands = Vec::new();
-        for (name, permission) in saved.replaced.get(keyspace).unwrap_or(saved).grants_of(keyspace) {
-            if lacks_grant(name) {
-                commands.push(format!("`anser access grant {name} {keyspace} {}`", permission.name()));
-            }
+        for (name, permission) in saved.missing_grants(keyspace, created.contains(keyspace), &list) {
+            commands.push(format!("`anser access grant {name} {keyspace} {}`", permission.name()));
         }
         if !commands.is_empty() {
             output::note(&format!(
-                "warning: keyspace {keyspace} lacks saved grants, which repeating the restore with --access does \
-                 not return; to return them, run {}",
+                "warning: keyspace {keyspace} is newer than its saved grants, and lacks them; repeating the restore \
+                 with --access does not return them; if they should apply to it, run {}",
                 commands.join(" and ")
             ));
         }

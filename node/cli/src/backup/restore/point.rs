@@ -36,6 +36,7 @@ use indicatif::ProgressBar;
 use merge::{FirstPass, MergedKeys};
 pub(super) use plan::KeyspacePoint;
 use plan::RestorePlan;
+pub(super) use rules::RulesUse;
 use segments::SegmentQueue;
 pub(super) use selection::PointSelection;
 use sorter::EventSorter;
@@ -89,7 +90,7 @@ enum RequestedTime {
 pub(super) struct PointRequest<'a> {
     /// Empty for all.
     pub keyspaces: &'a [KeyspaceName],
-    pub needs_access: bool,
+    pub rules: RulesUse,
     /// Whether existing keys are replaced. No older point then stands in for a damaged one.
     pub overwrites: bool,
     /// How long a failing request is repeated.
@@ -133,9 +134,10 @@ impl PointArgs {
         let options = part::SelectionOptions {
             query: PointQuery { before_ms, generation: self.generation },
             per_key: self.per_key,
+            needs_all_parts: self.part.is_empty(),
             keyspaces: request.keyspaces.to_vec(),
             identities,
-            needs_access: request.needs_access,
+            rules: request.rules,
             overwrites: request.overwrites,
             scratch: self.scratch(),
             clock: request.clock,

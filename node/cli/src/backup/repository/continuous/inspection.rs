@@ -67,6 +67,13 @@ async fn check_absences(repository: &Repository) -> Result<(), Failure> {
         let line = format!("{absence}, perhaps because of --keep-for; its period has no complete points");
         output::note(&format!("warning: {}", in_part(repository.part, Failure::usage(line))));
     }
+    if let Some(time_ms) = repository.lost_access_ms().await? {
+        return Err(Failure::usage(format!(
+            "the newest grants and revocations, of {}, are lost; put their generation back, or run the backup with \
+             an operator's certificate",
+            output::utc_ms(time_ms)
+        )));
+    }
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 //! Invariant: a linearizable keyspace is restored to a round only if the user has asked for that.
 
 use super::plan::{KeyspacePoint, RestorePlan};
-use super::rules::{DamagedRules, SegmentRules};
+use super::rules::{DamagedRules, RulesUse, SegmentRules};
 use super::segments::header_of;
 use crate::backup::format::BackupHeader;
 use crate::backup::repository::search::{
@@ -27,10 +27,12 @@ use std::sync::OnceLock;
 pub(super) struct SelectionOptions {
     pub query: PointQuery,
     pub per_key: bool,
+    /// False if the user has named the parts.
+    pub needs_all_parts: bool,
     /// Empty for all.
     pub keyspaces: Vec<KeyspaceName>,
     pub identities: Vec<AgeIdentity>,
-    pub needs_access: bool,
+    pub rules: RulesUse,
     pub overwrites: bool,
     pub scratch: PathBuf,
     pub clock: NodesClock,
@@ -267,16 +269,19 @@ impl PartSelection {
         })
     }
 
-    /// The access rules to restore. If none are wanted, the point's rules serve for the report. `damaged`
-    /// gets the newer rules that cannot be read.
+    /// The rules that the point's last round has.
+    pub fn rules_of_point(&self) -> SavedRules {
+        self.header.as_ref().map(|header| SavedRules::of_segment(header, 0)).unwrap_or_default()
+    }
+
+    /// The access rules to restore or to advise. `damaged` gets the newer rules that cannot be read.
     pub async fn rules(
         &mut self,
         options: &SelectionOptions,
         damaged: &mut Vec<DamagedRules>,
     ) -> Result<SavedRules, Failure> {
-        let of_point =
-            self.header.as_ref().map(|header| SavedRules::of_segment(header, 0)).unwrap_or_default();
-        if !options.needs_access {
+        let of_point = self.rules_of_point();
+        if options.rules == RulesUse::Report {
             return Ok(of_point);
         }
         let repository = self.survey.repository.clone();
@@ -289,9 +294,10 @@ impl PartSelection {
         let access = self.leading().and_then(|(generation, state)| Some((generation, state.access?.segment)));
         if let Some((generation, segment)) = access.filter(|_| !dropped.is_empty()) {
             let listing = self.survey.listing(generation).await?;
+            // Older rules can have a grant that was withdrawn before the point.
+            let on_damage = |rules| damaged.push(rules);
             let earlier =
-                SegmentRules::at(&repository, listing, segment, &options.identities, DamagedRules::warn)
-                    .await?;
+                SegmentRules::at(&repository, listing, segment, &options.identities, on_damage).await?;
             let earlier = earlier.map_or(of_point, |earlier| earlier.rules);
             for name in dropped.iter().map(|keyspace| &keyspace.definition.name) {
                 if newest.covers(name) {

@@ -4,6 +4,7 @@
 //! that has been dropped since takes its grants from the point.
 
 use super::segments::header_of;
+use crate::backup::repository::search::AccessLoss;
 use crate::backup::repository::{AgeIdentity, Generation, Progress, Repository, SegmentError};
 use crate::backup::restore::access::SavedRules;
 use crate::failure::Failure;
@@ -21,11 +22,42 @@ pub(super) struct SegmentRules {
     progress: Progress,
 }
 
-/// Damage that hides newer rules than the restored ones.
+/// What a restore does with the access rules.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RulesUse {
+    /// It names them in its report, for which the point's rules serve.
+    Report,
+    /// It also advises the grants that a new keyspace lacks.
+    Advice,
+    Restore,
+}
+
+/// A sign that newer rules than the restored ones were saved.
 pub(super) struct DamagedRules {
     /// When the hidden rules were saved; `u64::MAX` if the damage hides that too.
     pub time_ms: u64,
-    damage: SegmentError,
+    /// False if a healthy repository can look the same.
+    pub is_proven: bool,
+    cause: String,
+}
+
+impl From<AccessLoss> for DamagedRules {
+    fn from(loss: AccessLoss) -> DamagedRules {
+        match loss {
+            AccessLoss::Damaged(damage) => {
+                DamagedRules { time_ms: u64::MAX, is_proven: true, cause: damage.to_string() }
+            }
+            AccessLoss::Recorded { time_ms } => {
+                let time = output::utc_ms(time_ms);
+                let cause = format!("the segment with the grants and revocations of {time} is lost");
+                DamagedRules { time_ms, is_proven: true, cause }
+            }
+            AccessLoss::Unrecorded { generation } => {
+                let cause = format!("generation {generation} is missing, perhaps because of --keep-for");
+                DamagedRules { time_ms: u64::MAX, is_proven: false, cause }
+            }
+        }
+    }
 }
 
 impl DamagedRules {
@@ -33,7 +65,7 @@ impl DamagedRules {
         format!(
             "{}, so only older grants and revocations can be restored, which may admit a name that was revoked \
              since; check `anser access list`, or pass --no-access",
-            self.damage
+            self.cause
         )
     }
 
@@ -49,14 +81,14 @@ impl SegmentRules {
         identities: &[AgeIdentity],
         damaged: &mut Vec<DamagedRules>,
     ) -> Result<Option<SegmentRules>, Failure> {
-        let mut undated = Vec::new();
-        let found = repository.find_access(|damage| undated.push(DamagedRules { time_ms: u64::MAX, damage }));
-        let Some((generation, access)) = found.await? else {
-            // No intact segment shows that the writer has ever saved rules.
-            undated.into_iter().for_each(DamagedRules::warn);
-            return Ok(None);
-        };
-        damaged.append(&mut undated);
+        let mut losses = Vec::new();
+        let found = repository.find_access(|loss| losses.push(loss)).await?;
+        for loss in losses {
+            let has_saved_rules = found.is_some() || matches!(loss, AccessLoss::Recorded { .. });
+            let rules = DamagedRules::from(loss);
+            damaged.push(DamagedRules { is_proven: rules.is_proven && has_saved_rules, ..rules });
+        }
+        let Some((generation, access)) = found else { return Ok(None) };
         let on_damage = |rules: DamagedRules| damaged.push(DamagedRules { time_ms: access.time_ms, ..rules });
         SegmentRules::at(repository, &generation, access.segment, identities, on_damage).await
     }
@@ -84,7 +116,7 @@ impl SegmentRules {
                 },
                 Err(SegmentError::Unreadable(failure)) => return Err(failure),
                 Err(damage) => {
-                    on_damage(DamagedRules { time_ms: u64::MAX, damage });
+                    on_damage(AccessLoss::Damaged(damage).into());
                     number.saturating_sub(1)
                 }
             };

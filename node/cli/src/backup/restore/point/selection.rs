@@ -5,7 +5,7 @@
 //! been tried with it.
 
 use super::part::{PartSelection, SelectedKeyspace, SelectionOptions};
-use super::rules::DamagedRules;
+use super::rules::{DamagedRules, RulesUse};
 use super::{OpenedPoint, VerifiedPoints, warnings};
 use crate::backup::repository::Repository;
 use crate::backup::repository::search::{Loss, NoChoice, PointQuery};
@@ -51,21 +51,37 @@ impl PointSelection {
     }
 
     async fn select_rules(&mut self) -> Result<(), Failure> {
+        let restores = self.options.rules == RulesUse::Restore;
         let mut of_parts = Vec::new();
         let mut damaged = Vec::new();
+        let mut has_failed = false;
         for part in &mut self.parts {
-            let rules = part.rules(&self.options, &mut damaged).await;
-            of_parts.push(rules.map_err(|failure| failure.at("the newest grants and revocations"))?);
+            match part.rules(&self.options, &mut damaged).await {
+                Ok(rules) => of_parts.push(rules),
+                Err(failure) if restores => return Err(failure.at("the newest grants and revocations")),
+                // This costs only the advice.
+                Err(_) => {
+                    has_failed = true;
+                    of_parts.push(part.rules_of_point());
+                }
+            }
         }
         // Another part may have newer rules than the damaged ones.
         let intact_ms = of_parts.iter().map(|rules| rules.time_ms).max().unwrap_or(0);
         damaged.retain(|rules| rules.time_ms >= intact_ms);
+        self.rules = SavedRules::newest(of_parts).unwrap_or_default();
+        self.rules.may_be_outdated = has_failed || !damaged.is_empty();
+        if !restores {
+            return Ok(());
+        }
         // Rules of a later time only cause a warning, so that a time before the damage can be restored.
         let requested_ms = self.options.query.before_ms.unwrap_or(u64::MAX);
-        let lost = damaged.iter().find(|rules| rules.time_ms <= requested_ms);
+        let lost = damaged.iter().find(|rules| rules.is_proven && rules.time_ms <= requested_ms);
         self.lost_rules = lost.map(DamagedRules::statement);
+        if damaged.is_empty() {
+            warnings::of_old_rules(&self.parts, intact_ms).iter().for_each(|line| output::note(line));
+        }
         damaged.into_iter().for_each(DamagedRules::warn);
-        self.rules = SavedRules::newest(of_parts).unwrap_or_default();
         Ok(())
     }
 
@@ -164,6 +180,7 @@ impl PointSelection {
             let of_part = shortfall_of(part, &self.options)?;
             statements.extend(of_part.into_iter().map(|line| in_part(part, Failure::usage(line)).line));
         }
+        statements.extend(self.missing_parts());
         statements.extend(self.lost_rules.clone());
         if statements.is_empty() {
             return Ok(None);
@@ -172,6 +189,16 @@ impl PointSelection {
             statements.push(format!("the newest intact state is restored by {options}"));
         }
         Ok(Some(Failure::usage(statements.join("; "))))
+    }
+
+    fn missing_parts(&self) -> Option<String> {
+        let count = self.parts.first().filter(|_| self.options.needs_all_parts)?.part().count;
+        let first = (1..=count).find(|number| self.parts.iter().all(|part| part.part().number != *number))?;
+        Some(format!(
+            "the repository has only {} of {count} parts, so the keys of part {first}/{count} are not restored; if \
+             the other parts are stored elsewhere, name these with --part",
+            self.parts.len()
+        ))
     }
 
     /// The options for the latest time at which no selected keyspace is damaged, if one is now.

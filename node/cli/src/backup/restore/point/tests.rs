@@ -1,6 +1,7 @@
 //! Restores points from repositories in a directory, without a cluster.
 
 mod absences;
+mod access;
 mod shortfalls;
 
 use super::events::{EventEffect, EventOrder, EventPlace, PointEvent};
@@ -8,7 +9,7 @@ use super::*;
 use crate::backup::format::SegmentItem::{self, BatchEnd};
 use crate::backup::format::{BackupEncoder, BackupSummary};
 use crate::backup::repository::SegmentKind::{self, Exact, Round};
-use crate::backup::repository::{KeyspaceProgress, Point, PointStart, Preamble, SavedAccess};
+use crate::backup::repository::{KeyspaceProgress, Lineage, Point, PointStart, Preamble, SavedAccess};
 use crate::bulk::saved::SavedKeyspace;
 use crate::bulk::saved::{Piece, SavedKey};
 use anser_client::access::AccessList;
@@ -31,6 +32,9 @@ struct History {
     /// That of the following segments.
     summary: BackupSummary,
     access: AccessList,
+    saves_access: bool,
+    /// The name of the keyspace, if it does not follow from the ID.
+    name: Option<&'static str>,
 }
 
 fn key(name: &'static str) -> Key {
@@ -72,7 +76,8 @@ fn resync(from: &'static str, to: &'static str) -> SegmentItem {
 
 fn encode(items: Vec<SegmentItem>, history: &History) -> Vec<u8> {
     let definition = |known: &KeyspaceProgress| {
-        let name = KeyspaceName::new(format!("db{}", known.id.0)).unwrap();
+        let name = history.name.map_or_else(|| format!("db{}", known.id.0), str::to_owned);
+        let name = KeyspaceName::new(name).unwrap();
         SavedKeyspace::new(&Keyspace { name, ..Keyspace::first() }, Mode::Linearizable)
     };
     let (mut encoder, mut body) = BackupEncoder::start(BackupHeader {
@@ -115,6 +120,8 @@ impl History {
             start_ms: 0,
             summary: BackupSummary::default(),
             access: AccessList::default(),
+            saves_access: true,
+            name: None,
         }
     }
 
@@ -149,10 +156,23 @@ impl History {
             next.progress.keyspaces[0].round = next.progress.newest_round;
             next.progress.keyspaces[0].exact = next.progress.newest_exact;
         }
-        next.progress.access = Some(SavedAccess { segment: number, time_ms });
+        if self.saves_access {
+            next.progress.access = Some(SavedAccess { segment: number, time_ms });
+        }
         std::fs::create_dir_all(self.path(number).parent().unwrap()).unwrap();
         std::fs::write(self.path(number), next.seal(&encode(items, self))).unwrap();
         self.last = Preamble { continues_batch: false, ..next };
+    }
+
+    fn start_generation(&mut self) {
+        self.last = self.last.next_origin();
+        self.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
+    }
+
+    /// Removes a generation or a segment.
+    fn remove(&self, path: &str) {
+        let path = self.directory.path().join(path);
+        if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) }.unwrap();
     }
 
     async fn select(
@@ -161,10 +181,17 @@ impl History {
         before_ms: u64,
         overwrites: bool,
     ) -> Result<VerifiedPoints, Failure> {
-        let args = point_args(kind, before_ms);
+        self.select_with(&point_args(kind, before_ms), RulesUse::Restore, overwrites).await
+    }
+
+    async fn select_with(
+        &self,
+        args: &PointArgs,
+        rules: RulesUse,
+        overwrites: bool,
+    ) -> Result<VerifiedPoints, Failure> {
         let clock = NodesClock::default();
-        let request =
-            PointRequest { keyspaces: &[], needs_access: true, overwrites, retry_for: Duration::ZERO, clock };
+        let request = PointRequest { keyspaces: &[], rules, overwrites, retry_for: Duration::ZERO, clock };
         args.select(self.url(), request).await?.verify(clock).await
     }
 
@@ -238,6 +265,19 @@ async fn an_unfinished_batch_is_ignored_and_a_continued_one_is_whole() {
     assert_eq!(history.restore(Round, 4).await, "a=1 c=2 c=3 d=3");
     assert_eq!(history.restore(Round, 5).await, "a=1 c=5 d=3");
     history.append(Round, vec![piece("c", "6", 0, false), BatchEnd]);
+    assert!(history.refusal(Round).await.contains("a piece of a collection is missing"));
+}
+
+#[tokio::test]
+async fn a_copy_continues_a_collection_in_its_next_batch() {
+    let mut history = History::new();
+    history.last.progress.keyspaces[0].is_copied = true;
+    history.append(Round, vec![piece("b", "abandoned", 0, false), BatchEnd]);
+    history.append(Round, vec![resync("a", "z"), BatchEnd, piece("c", "1", 0, false), BatchEnd]);
+    history.append(Round, vec![BatchEnd]);
+    history.append(Round, vec![piece("c", "2", 1, true), put("d", "2"), BatchEnd]);
+    assert_eq!(history.restore(Round, 4).await, "c=1 c=2 d=2");
+    history.append(Round, vec![piece("e", "1", 0, false), BatchEnd, piece("e", "3", 2, true), BatchEnd]);
     assert!(history.refusal(Round).await.contains("a piece of a collection is missing"));
 }
 

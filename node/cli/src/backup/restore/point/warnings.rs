@@ -20,6 +20,20 @@ pub(super) fn of_future_time(options: &SelectionOptions) {
     }
 }
 
+/// Set if the writers have gone on without the access rules, which were last saved at `saved_ms`, or never if
+/// that is 0.
+pub(super) fn of_old_rules(parts: &[PartSelection], saved_ms: u64) -> Option<String> {
+    let periods = parts.iter().flat_map(|part| &part.views).filter_map(|view| view.period);
+    let last_ms = periods.map(|period| period.last_ms).max()?;
+    (saved_ms > 0 && last_ms.saturating_sub(saved_ms) > GAP_MS_MIN).then(|| {
+        format!(
+            "warning: the grants and revocations were last saved at {}, since later writers had no operator's \
+             certificate; they may admit a name that was revoked since; check `anser access list`",
+            output::utc_ms(saved_ms)
+        )
+    })
+}
+
 /// The reasons why the restored points can lack writes that the user expects.
 pub(super) fn of_points(part: &PartSelection, options: &SelectionOptions) -> Vec<String> {
     let mut warnings = Vec::new();

@@ -2,7 +2,6 @@
 
 use super::shortfalls::warnings_at;
 use super::*;
-use crate::backup::repository::Lineage;
 use crate::output::utc_ms;
 
 /// What the writers of the later generations have recorded.
@@ -22,12 +21,10 @@ fn history_without(removed: &str, record: Recording) -> History {
         history.last.progress.complete_ms = Some(start_ms + 1);
         history.append(Round, vec![put("a", "first"), BatchEnd]);
         history.append(Round, vec![put("a", "second"), BatchEnd]);
-        history.last = history.last.next_origin();
+        history.start_generation();
         history.last.progress.lineage = history.last.progress.lineage.and_then(record);
-        history.last.progress.keyspaces.push(KeyspaceProgress::new(KeyspaceId(1)));
     }
-    let path = history.directory.path().join(removed);
-    if path.is_dir() { std::fs::remove_dir_all(path) } else { std::fs::remove_file(path) }.unwrap();
+    history.remove(removed);
     history
 }
 
@@ -85,4 +82,46 @@ async fn oldest_generation_may_be_deleted() {
     let history = history_without("0000000001", Some);
     assert!(losses(&history).await.is_empty());
     assert!(is_complete(&history, 11).await);
+}
+
+async fn select_first_generation(history: &History) -> Result<VerifiedPoints, Failure> {
+    let args = PointArgs { generation: Some(1), ..point_args(Round, 2) };
+    history.select_with(&args, RulesUse::Report, false).await
+}
+
+#[tokio::test]
+async fn requested_generation_shows_the_loss_of_its_last_segment() {
+    let recordings: [(Recording, bool); 2] =
+        [(Some, true), (|it| Some(Lineage { keep_for_ms: Some(5), ..it }), false)];
+    for (record, is_loss) in recordings {
+        let history = history_without("0000000001/0000000002", record);
+        let VerifiedPoints { points, shortfall } = select_first_generation(&history).await.unwrap();
+        assert!(!points[0].keyspaces()[0].is_complete);
+        assert_eq!(shortfall.is_some(), is_loss);
+    }
+}
+
+#[tokio::test]
+async fn requested_generation_needs_the_record_of_its_successor() {
+    let history = history_without("0000000001/0000000002", Some);
+    // This release cannot read a segment of version 2.
+    let mut newer = b"\x89ANSERSG\x02\0\0\0\0".to_vec();
+    newer.extend(*blake3::hash(&newer).as_bytes());
+    std::fs::write(history.directory.path().join("0000000002/0000000002"), newer).unwrap();
+    assert!(select_first_generation(&history).await.map(drop).unwrap_err().line.contains("newer anser"));
+}
+
+#[tokio::test]
+async fn old_copy_is_incomplete_if_a_newer_one_may_have_expired() {
+    let mut history = history_without("0000000002", |it| Some(Lineage { keep_for_ms: Some(5), ..it }));
+    history.remove("0000000003");
+    // The keyspace has no copy yet in a generation that is complete without it.
+    history.last.generation = 3;
+    history.last.progress.lineage = None;
+    history.last.progress.complete_ms = Some(21);
+    history.last.progress.keyspaces[0].behind_since = Some(PointStart { segment: 0, time_ms: 12 });
+    history.append(Round, vec![BatchEnd]);
+    let point = history.verified(Round, 21).await.unwrap().keyspaces().remove(0);
+    assert_eq!(point.generation, 1);
+    assert!(!point.is_complete);
 }

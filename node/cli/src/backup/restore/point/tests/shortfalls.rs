@@ -19,18 +19,24 @@ fn three_rounds() -> History {
     history
 }
 
-pub(super) async fn warnings_at(history: &History, before_ms: u64) -> String {
+pub(super) async fn part_at(history: &History, before_ms: u64) -> (PartSelection, SelectionOptions) {
     let options = SelectionOptions {
         query: PointQuery { before_ms: Some(before_ms), generation: None },
         per_key: true,
+        needs_all_parts: true,
         keyspaces: Vec::new(),
         identities: Vec::new(),
-        needs_access: false,
+        rules: RulesUse::Report,
         overwrites: false,
         scratch: PathBuf::new(),
         clock: NodesClock::default(),
     };
     let part = PartSelection::open(Repository::open(history.url()).unwrap(), &options).await.unwrap();
+    (part, options)
+}
+
+pub(super) async fn warnings_at(history: &History, before_ms: u64) -> String {
+    let (part, options) = part_at(history, before_ms).await;
     warnings::of_points(&part, &options).join("\n")
 }
 
@@ -158,6 +164,18 @@ async fn damaged_rules_of_the_requested_time_fail_a_restore_of_intact_keys() {
 }
 
 #[tokio::test]
+async fn missing_part_fails_a_restore_that_names_no_parts() {
+    let mut history = History::new();
+    history.last.part = "1/2".parse().unwrap();
+    history.append(Round, vec![put("a", "1"), BatchEnd]);
+    let VerifiedPoints { points, shortfall } = history.select(Round, 1, false).await.unwrap();
+    assert_eq!(points.len(), 1);
+    assert!(shortfall.unwrap().line.contains("part 2/2"));
+    let args = PointArgs { part: vec![history.last.part], ..point_args(Round, 1) };
+    assert_eq!(history.select_with(&args, RulesUse::Restore, false).await.unwrap().shortfall, None);
+}
+
+#[tokio::test]
 async fn newest_rules_of_any_part_apply() {
     for stopped in ["1/2", "2/2"] {
         let mut history = History::new();
@@ -207,7 +225,7 @@ async fn duration_and_age_follow_the_clock_of_the_nodes() {
     let args = PointArgs { before: Some(RequestedTime::Relative(local_ms)), ..point_args(Round, 0) };
     let request = PointRequest {
         keyspaces: &[],
-        needs_access: false,
+        rules: RulesUse::Report,
         overwrites: true,
         retry_for: Duration::ZERO,
         clock,
