@@ -13,8 +13,10 @@
 
 use anser_model::Key;
 use anser_model::types::operation::{
-    Command, Comparison, Entry, Expiry, KeyCommand, ListCommand, Presence, Reply, SetCommand,
+    Collection, Command, Comparison, ELEMENT_OVERHEAD_BYTES, Entry, Expiry, KeyCommand, Kind, ListCommand,
+    MapCommand, Presence, Reply, Score, SetCommand, SortedSetCommand,
 };
+use bytes::Bytes;
 
 pub(crate) const DELETE: Command = Command::Key(KeyCommand::Delete);
 /// The limits of a joined push, which keep it far below those of a command.
@@ -118,6 +120,43 @@ pub(crate) fn join_pushes(writes: Vec<Command>, bytes_max: usize) -> Vec<Command
         }
     }
     joined
+}
+
+/// The commands of at most about `bytes_max` that give a key this map, set or sorted set. A replica rebuilds
+/// an unpaged collection for each command, so the original ones could take it quadratic time.
+pub(crate) fn refill(collection: &Collection, expires_at_ms: Option<u64>, bytes_max: usize) -> Vec<Command> {
+    let bytes_max = bytes_max.min(JOINED_BYTES_MAX);
+    let mut writes = vec![DELETE];
+    let mut piece = Vec::new();
+    let mut piece_bytes = 0;
+    for (name, content) in collection.iter() {
+        let bytes = name.len() + content.len() + ELEMENT_OVERHEAD_BYTES;
+        if piece_bytes + bytes > bytes_max && !piece.is_empty() {
+            writes.push(addition(collection.kind(), std::mem::take(&mut piece)));
+            piece_bytes = 0;
+        }
+        piece.push((name.clone(), content.clone()));
+        piece_bytes += bytes;
+    }
+    writes.push(addition(collection.kind(), piece));
+    // The first addition has set the keyspace's TTL.
+    writes.push(expire(absolute(expires_at_ms)));
+    writes
+}
+
+fn addition(kind: Kind, elements: Vec<(Bytes, Bytes)>) -> Command {
+    let scored = |(member, score): (Bytes, Bytes)| (member, Score::from_bytes(&score).unwrap_or_default());
+    match kind {
+        Kind::Map => Command::Map(MapCommand::Set(elements)),
+        Kind::Set => Command::Set(SetCommand::Add(elements.into_iter().map(|(member, _)| member).collect())),
+        Kind::SortedSet => Command::SortedSet(SortedSetCommand::Add {
+            members: elements.into_iter().map(scored).collect(),
+            presence: Presence::Any,
+            comparison: Comparison::Any,
+            counts_changed: false,
+        }),
+        Kind::String | Kind::List | Kind::Stream => unreachable!("only scattered elements are written again"),
+    }
 }
 
 /// The command that gives a key this content.

@@ -4,10 +4,11 @@ use anser_model::types::operation::Rejection;
 use anser_proto::consensus::limits::TransactionLimit;
 use anser_resp::ErrorReply;
 
-/// The size limit of the replies to one command or block.
-pub const REPLY_BYTES_MAX: usize = 64 << 20;
-/// The limit on the memory of an evaluation's writes.
-pub const WRITTEN_BYTES_MAX: usize = 64 << 20;
+/// The size limit of the replies to one command or block. It leaves room for 64 MiB of jobs with their
+/// overhead, and still fits the least limit on the buffers of all connections.
+pub const REPLY_BYTES_MAX: usize = 80 << 20;
+/// The limit on the memory of an evaluation's writes. Each takes more than its data, which has a lower limit.
+pub const WRITTEN_BYTES_MAX: usize = 128 << 20;
 
 /// Why an evaluation has no changes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,7 +5,7 @@
 mod growth;
 
 use crate::changes::{
-    CommandEffect, DELETE, WorkspaceChanges, join_pushes, overwrite, postpone_expiry, replayable,
+    CommandEffect, DELETE, WorkspaceChanges, join_pushes, overwrite, postpone_expiry, refill, replayable,
 };
 use crate::footprint::CallFootprint;
 use crate::halt::{Halt, REPLY_BYTES_MAX, Refusal, WRITTEN_BYTES_MAX};
@@ -15,7 +15,8 @@ use crate::step::KeyStep;
 use anser_model::Key;
 use anser_model::key::KEY_BYTES_MAX;
 use anser_model::types::operation::{
-    COMMANDS_MAX, Command, EditLimits, Environment, KeyCommand, Kind, Reply, Revision, is_absent_delete,
+    COMMANDS_MAX, Command, EditLimits, Environment, KeyCommand, Kind, Reply, Revision, Value,
+    is_absent_delete,
 };
 use anser_resp::{Frame, Pattern, Pop};
 use bytes::Bytes;
@@ -372,23 +373,28 @@ impl Workspace {
         WorkspaceChanges { writes, has_written }
     }
 
-    /// Replaces writes that exceed one request with a write of their result. Not for a large collection,
-    /// since that would replace all its pages, or would not fit one request either.
+    /// Replaces writes that exceed one request with writes of their result. Not for a paged collection, since
+    /// that would replace all its pages, nor for a list or stream that would not fit one request either.
     fn condense(&self, key: &Key, writes: Vec<Command>) -> Vec<Command> {
+        let bytes_max = self.environment.value_bytes_max;
         let bytes: usize = writes.iter().map(Command::payload_bytes).sum();
-        let fits = writes.len() <= self.limits.key_writes_max && bytes <= self.environment.value_bytes_max;
-        let entry = self.state.entry(key);
-        let is_paged = entry.is_some_and(|entry| entry.value.is_paged());
-        let is_too_large = entry.is_some_and(|entry| {
-            entry.value.is_too_large_to_copy()
-                && entry.value.payload_bytes() > self.environment.value_bytes_max
-        });
-        if fits {
-            writes
-        } else if is_paged || (is_too_large && self.environment.can_page) {
-            join_pushes(writes, self.environment.value_bytes_max)
-        } else {
-            vec![overwrite(entry)]
+        if writes.len() <= self.limits.key_writes_max && bytes <= bytes_max {
+            return writes;
+        }
+        let entry = self.state.sources.get(key).and_then(|source| source.copy.replicated_entry());
+        let Some(entry) = entry.as_deref() else { return vec![overwrite(None)] };
+        // A sorted set is written whole only up to half the size of the others.
+        let whole_bytes_max = if entry.value.kind() == Kind::SortedSet { bytes_max / 2 } else { bytes_max };
+        let is_too_large = self.environment.can_page
+            && entry.value.is_too_large_to_copy()
+            && entry.value.payload_bytes() > whole_bytes_max;
+        match &entry.value {
+            Value::Paged(_) => join_pushes(writes, bytes_max),
+            Value::Collection(collection) if is_too_large => match collection.kind() {
+                Kind::List | Kind::Stream => join_pushes(writes, bytes_max),
+                _ => refill(collection, entry.expires_at_ms, bytes_max),
+            },
+            _ => vec![overwrite(Some(entry))],
         }
     }
 

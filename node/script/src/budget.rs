@@ -43,7 +43,7 @@ pub struct ScriptLimits {
 impl Default for ScriptLimits {
     fn default() -> ScriptLimits {
         ScriptLimits {
-            memory_bytes_max: 128 << 20,
+            memory_bytes_max: 192 << 20,
             instructions_max: 50_000_000,
             published_bytes_max: 4 << 20,
             time_max: Duration::from_secs(1),

@@ -43,7 +43,7 @@ fn reading_client_gets_more_than_the_unread_limit(connection: &mut Connection) {
     for (index, reply) in connection.pipeline(&lines).into_iter().enumerate() {
         assert!(index == 60 || matches!(&reply, Reply::Bulk(value) if value.len() == MIB), "{reply}");
     }
-    connection.run(&format!("MGET{}", " large".repeat(100))).is_error("ERR", "64 MiB");
+    connection.run(&format!("MGET{}", " large".repeat(100))).is_error("ERR", "80 MiB");
 }
 
 fn client_that_never_reads_is_closed(gateways: &Gateways, other: &mut Connection) {
@@ -103,10 +103,10 @@ fn largest_connections_are_closed_at_the_shared_limit(gateways: &Gateways, other
 fn transaction_queue_is_bounded(connection: &mut Connection) {
     connection.expect("MULTI", "OK");
     let value = "x".repeat(8 * MIB);
-    let replies: Vec<_> = (0..8).map(|key| connection.call(&["SET", &key.to_string(), &value])).collect();
-    assert_eq!(replies[6], "QUEUED");
-    replies[7].is_error("ERR", "64 MiB");
-    connection.run("EXEC").is_error("EXECABORT", "64 MiB");
+    let replies: Vec<_> = (0..10).map(|key| connection.call(&["SET", &key.to_string(), &value])).collect();
+    assert_eq!(replies[8], "QUEUED");
+    replies[9].is_error("ERR", "80 MiB");
+    connection.run("EXEC").is_error("EXECABORT", "80 MiB");
     connection.expect("EXISTS 0", "0");
 }
 

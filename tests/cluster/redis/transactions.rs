@@ -3,6 +3,7 @@
 mod across_keys;
 mod contention;
 mod fallbacks;
+mod large;
 
 use super::{AVAILABLE, Connection, Gateways, LINEARIZABLE, Reply};
 use anser_testkit::Setup;

@@ -11,7 +11,9 @@ use alloc::string::ToString;
 use alloc::vec;
 use anser_model::state::register::{CONFIRMATIONS_MAX, Request};
 use anser_model::token::{BadToken, RevisionToken};
-use anser_model::types::operation::{Command, Condition, Expiry, TransactionCommand, Value};
+use anser_model::types::operation::{
+    COMMANDS_MAX, Command, Condition, Expiry, STEP_COMMANDS_MAX, TransactionCommand, Value,
+};
 use anser_model::{Hlc, Key, KeyspaceId, RequestId, VersionBody};
 use anser_proto::client::{ContextArg, Failure, PutRequest};
 use anser_proto::consensus::limits::KeyLimits;
@@ -98,7 +100,11 @@ impl Validated {
     }
 
     fn within_limits(self, view: &mut View) -> Result<Validated, Failure> {
-        check_limits(&self.request.commands, view.config.value_bytes_max)?;
+        // Not tied to this node's view of the protocol, which can lag behind the sender's. Only a gateway that
+        // knows that every member accepts long steps sends one.
+        let commands_max =
+            if self.request.transaction().is_some() { STEP_COMMANDS_MAX } else { COMMANDS_MAX };
+        check_limits(&self.request.commands, commands_max, view.config.value_bytes_max)?;
         // The proposer would refuse it only after a round, when the client may have sent a retry and can no
         // longer reissue the write. A retry is passed on, since its result may be recorded.
         if !self.request.retry && !self.request.is_read() {

@@ -12,7 +12,7 @@ use crate::types::update::RoutedUpdate;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Now, Op, Outbox};
-use anser_model::types::operation::Command;
+use anser_model::types::operation::{COMMANDS_MAX, Command};
 use anser_proto::client::{Failure, GetRequest, Outcome};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::types::update::EarlyRead;
@@ -88,7 +88,7 @@ impl Coordinator {
         now: Now,
         out: &mut Outbox,
     ) {
-        let routed = check_limits(&commands, self.view.config.value_bytes_max)
+        let routed = check_limits(&commands, COMMANDS_MAX, self.view.config.value_bytes_max)
             .and_then(|()| self.route_read(&mut requester, admitted, request, now));
         let mut read = match routed {
             Ok(read) => read,

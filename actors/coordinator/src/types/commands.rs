@@ -5,9 +5,7 @@ use alloc::vec::Vec;
 use anser_machine::Op;
 use anser_model::RingVersion;
 use anser_model::state::register::Request;
-use anser_model::types::operation::{
-    COMMANDS_MAX, Command, PieceCommand, Reply, StringCommand, count_commands,
-};
+use anser_model::types::operation::{Command, PieceCommand, Reply, StringCommand, count_commands};
 use anser_proto::client::{Failure, GetReceipt, PutReceipt};
 use anser_proto::consensus::register::ExecuteReply;
 use anser_proto::frame::FRAME_BYTES_MAX;
@@ -43,8 +41,12 @@ impl From<PutReceipt> for Receipt {
 }
 
 /// Refuses too many commands, and more than `value_bytes_max` bytes in all of them together.
-pub(crate) fn check_limits(commands: &[Command], value_bytes_max: usize) -> Result<(), Failure> {
-    if count_commands(commands) > COMMANDS_MAX {
+pub(crate) fn check_limits(
+    commands: &[Command],
+    commands_max: usize,
+    value_bytes_max: usize,
+) -> Result<(), Failure> {
+    if count_commands(commands) > commands_max {
         return Err(Objection::TooManyCommands.into());
     }
     let on_value = commands.iter().filter(|command| command.has_value_payload());

@@ -90,6 +90,8 @@ pub(super) struct BatchAttempt<'a, H: BatchHost, W> {
     /// The number of second passes that have failed.
     failed_passes: u32,
     size: BatchSize,
+    /// The data in the writes of the last evaluation.
+    written_bytes: usize,
     started: Tick,
     protocol: Version,
     /// The longest timeout with which a request of a run has failed.
@@ -116,6 +118,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             has_lost_key: false,
             failed_passes: 0,
             size: BatchSize::Small,
+            written_bytes: 0,
             started: host.now(),
             protocol: host.protocol(),
             failed_timeout_max: None,
@@ -125,6 +128,9 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
     pub async fn run(mut self) -> BatchEnd<H> {
         self.forget_wide_precedent();
         self.driver.set_key_limits(self.lock_limits());
+        if self.protocol.supports(Capability::LargeTransactions) {
+            self.driver.allow_long_steps();
+        }
         let mut outcome = self.run_with_restarts().await;
         // A batch never waits for memory within a run. The run fails, and the batch starts again.
         while matches!(outcome, CallOutcome::Failed(CallFailure::NoMemory)) && self.await_memory().await {
@@ -377,6 +383,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
             image_bytes: self.guesses.image_bytes(),
             has_failed: self.precedent.has_failed,
         };
+        self.written_bytes = evaluation.written_bytes();
         self.size = self.size_of(&evaluation);
         self.prolong();
         Ok(evaluation)

@@ -56,6 +56,7 @@ pub(super) enum LoadError<E> {
 struct Guess {
     digest: ImageDigest,
     image_bytes: usize,
+    counted_bytes: usize,
     /// The state in which a quorum read has found this content.
     inspection: Option<Inspection>,
 }
@@ -77,6 +78,8 @@ pub(super) struct Guesses {
     /// The locked contents that have lacked a page.
     incomplete: Vec<ImageDigest>,
     image_bytes: usize,
+    /// The [part](Image::counted_bytes) of that size that is limited.
+    counted_bytes: usize,
     overhead_bytes: usize,
     page_bytes: usize,
     loads: usize,
@@ -94,6 +97,7 @@ impl Guesses {
             unreleased: BTreeSet::new(),
             incomplete: Vec::new(),
             image_bytes: 0,
+            counted_bytes: 0,
             overhead_bytes: 0,
             page_bytes: 0,
             loads: 0,
@@ -168,6 +172,11 @@ impl Guesses {
         self.image_bytes
     }
 
+    /// The size of the loaded pages.
+    pub fn page_bytes(&self) -> usize {
+        self.page_bytes
+    }
+
     /// Reserves the memory of the copies and their pages.
     pub fn reserve<H: BatchHost>(&self, host: &H) -> Result<(), CallFailure<H::Error>> {
         if host.try_reserve_memory(self.bytes()) { Ok(()) } else { Err(CallFailure::NoMemory) }
@@ -179,6 +188,7 @@ impl Guesses {
         self.guesses.clear();
         self.held.clear();
         self.image_bytes = 0;
+        self.counted_bytes = 0;
         self.overhead_bytes = 0;
         self.page_bytes = 0;
     }
@@ -194,10 +204,19 @@ impl Guesses {
         let source = self.snapshot.sources.get_or_insert_default(key.clone());
         source.copy = Arc::new(content);
         source.pages.cached = image.pages.clone();
-        let guess = Guess { digest: image.digest(), image_bytes: image.bytes(), inspection: None };
+        let guess = Guess {
+            digest: image.digest(),
+            image_bytes: image.bytes(),
+            counted_bytes: image.counted_bytes(),
+            inspection: None,
+        };
         self.image_bytes += guess.image_bytes;
+        self.counted_bytes += guess.counted_bytes;
         match self.guesses.insert(key.clone(), guess) {
-            Some(replaced) => self.image_bytes -= replaced.image_bytes,
+            Some(replaced) => {
+                self.image_bytes -= replaced.image_bytes;
+                self.counted_bytes -= replaced.counted_bytes;
+            }
             None => self.overhead_bytes += COPY_OVERHEAD_BYTES + key.as_bytes().len(),
         }
         if image.is_secondary {
@@ -231,7 +250,7 @@ impl Guesses {
                     self.adopt(key, &Image::default());
                 }
             }
-            if self.image_bytes > REPLY_BYTES_MAX {
+            if self.counted_bytes > REPLY_BYTES_MAX {
                 return Err(CallFailure::TooLarge(TransactionLimit::ReplyBytes));
             }
             self.reserve(host)?;

@@ -60,7 +60,7 @@ impl<H: BatchHost> Inspector<'_, H> {
                     }
                     _ => return Err(CallFailure::Expired),
                 };
-                corrected_bytes += correction.as_ref().map_or(0, |image| image.bytes());
+                corrected_bytes += correction.as_ref().map_or(0, |image| image.counted_bytes());
                 inspected.push(InspectedKey { key: key.clone(), inspection, correction });
             }
             if corrected_bytes > REPLY_BYTES_MAX {

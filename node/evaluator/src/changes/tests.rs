@@ -202,3 +202,28 @@ fn stream_writes_repeat_their_ids_deliveries_and_claims() {
         }
     }
 }
+
+#[test]
+fn large_sorted_set_is_written_again_in_few_commands() {
+    use anser_model::types::operation::{Comparison, KeyCommand, Presence, Score, SortedSetCommand};
+    let environment = Environment { value_bytes_max: 1 << 20, default_ttl_ms: Some(5), ..ENVIRONMENT };
+    let snapshot = LoadedKeys { is_open: true, ..LoadedKeys::default() };
+    let mut workspace = Workspace::new(&snapshot, environment, WorkspaceLimits::default());
+    let mut expected = None;
+    let addition = |number: u32| SortedSetCommand::Increment {
+        member: format!("{number:0500}").into(),
+        by: Score::new(number.into()).unwrap(),
+        presence: Presence::Any,
+        comparison: Comparison::Any,
+    };
+    let additions = (0..9000).map(addition).map(Command::SortedSet);
+    for write in additions.chain([Command::Key(KeyCommand::Persist)]) {
+        execute(&write, &mut expected, &environment);
+        workspace.execute(&key("k"), write).unwrap();
+    }
+    let writes = workspace.finish().writes;
+    assert!(writes.len() < 10 && writes.iter().all(|(_, write)| write.payload_bytes() <= 1 << 20));
+    let mut replicated = None;
+    writes.iter().for_each(|(_, write)| _ = execute(write, &mut replicated, &environment));
+    assert!(replicated == expected);
+}

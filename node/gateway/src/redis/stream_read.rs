@@ -24,7 +24,7 @@ use tokio::time::Instant;
 const CONCURRENT_READS_MAX: usize = 4;
 /// Once the replies have this size, the new entries of further streams are left to the client's next read.
 /// The reads in flight can take the reply beyond [`REPLY_BYTES_MAX`], from which it is exempt.
-const ENOUGH_BYTES: usize = REPLY_BYTES_MAX / 4;
+const ENOUGH_BYTES: usize = REPLY_BYTES_MAX / 5;
 
 /// One pass over the streams of a read.
 struct ReadPass<'a> {

@@ -227,7 +227,8 @@ impl MultiBlock {
     }
 
     fn admit(&mut self, session: &Session, action: &Action) -> Result<(), StoreError> {
-        let SessionLimits { queued_max, queued_bytes_max, .. } = session.service.limits;
+        let SessionLimits { queued_max, .. } = session.service.limits;
+        let queued_bytes_max = session.queued_bytes_max();
         if self.actions.len() >= queued_max || self.bytes > queued_bytes_max {
             let mib = queued_bytes_max >> 20;
             let why = format!("a transaction has at most {queued_max} commands and {mib} MiB; split it");

@@ -1,7 +1,8 @@
-//! The `[testing]` section: timers that tests change. It is not a released interface.
+//! The `[testing]` section: timers and a threshold that tests change. It is not a released interface.
 
 use super::raw;
 use crate::duration;
+use std::num::NonZeroUsize;
 use std::time::Duration;
 
 /// No working disk takes this long for one call.
@@ -20,6 +21,8 @@ pub struct TestingTimers {
     pub disk_timeout: Duration,
     /// A longer time limit for the gateway's requests, since a Redis client cannot choose one.
     pub request_timeout: Option<Duration>,
+    /// Another size beyond which a collection's pages have format 2, so that a small fixture can have some.
+    pub unsized_bytes: Option<NonZeroUsize>,
 }
 
 impl TestingTimers {
@@ -27,6 +30,7 @@ impl TestingTimers {
         retry_window: anser_proto::drivers::retry::TIMEOUT_MAX,
         disk_timeout: DISK_TIMEOUT,
         request_timeout: None,
+        unsized_bytes: None,
     };
 
     pub(super) fn from_raw(raw: raw::Testing) -> Result<TestingTimers, String> {
@@ -36,6 +40,7 @@ impl TestingTimers {
             retry_window: shortened("retry_window", raw.retry_window, TestingTimers::USUAL.retry_window)?,
             disk_timeout: shortened("disk_timeout", raw.disk_timeout, TestingTimers::USUAL.disk_timeout)?,
             request_timeout: request_timeout.transpose()?,
+            unsized_bytes: raw.unsized_bytes,
         })
     }
 

@@ -64,6 +64,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of commands in one request, besides [`KeyCommand::AllOrNothing`].
 pub const COMMANDS_MAX: usize = 256;
+/// That number for a step of a transaction, from protocol 7. Each step replicates its key's whole draft.
+pub const STEP_COMMANDS_MAX: usize = 16_384;
 
 /// The memory of a reply without data. It covers the text of a rejection.
 const REPLY_MEMORY_BYTES: usize = 128;

@@ -2,8 +2,8 @@
 
 use anser_model::Key;
 
-/// Most data in the commands of one run.
-pub const COMMAND_BYTES_MAX: usize = 64 << 20;
+/// Most data in the commands of one run. It leaves room for 64 MiB of small elements, with their overhead.
+pub const COMMAND_BYTES_MAX: usize = 96 << 20;
 /// Most data in the replies of one run.
 pub const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Most keys of a run without scripts.

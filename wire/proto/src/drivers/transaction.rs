@@ -28,7 +28,8 @@ use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
 use anser_model::types::operation::{
-    Age, Claim, Command, LEASE_MS_FIRST, LEASE_MS_MAX, Reply, TransactionCommand, TransactionId,
+    Age, COMMANDS_MAX, Claim, Command, LEASE_MS_FIRST, LEASE_MS_MAX, Reply, STEP_COMMANDS_MAX,
+    TransactionCommand, TransactionId,
 };
 use anser_model::{Hlc, Key, RequestId, backoff};
 use batch::StagingBatch;
@@ -55,6 +56,8 @@ pub struct TransactionDriver<E> {
     age: Age,
     request_bytes_max: usize,
     key_limits: KeyLimits,
+    /// Most commands of a request whose writes the caller has evaluated.
+    step_commands_max: usize,
     restarts: u32,
     /// The greatest number of keys that a run has had, or is expected to have.
     keys: usize,
@@ -89,6 +92,7 @@ impl<E: Clone> TransactionDriver<E> {
             age: Age { began, tiebreak: origin.hash64() },
             request_bytes_max,
             key_limits: KeyLimits::PLAIN,
+            step_commands_max: COMMANDS_MAX,
             restarts: 0,
             keys: 1,
             run: TransactionRun::default(),
@@ -99,6 +103,11 @@ impl<E: Clone> TransactionDriver<E> {
     /// Replaces the limits of a transaction without scripts.
     pub fn set_key_limits(&mut self, limits: KeyLimits) {
         self.key_limits = limits;
+    }
+
+    /// Lets a request carry more of the writes that the caller has evaluated. That needs protocol 7.
+    pub fn allow_long_steps(&mut self) {
+        self.step_commands_max = STEP_COMMANDS_MAX;
     }
 
     /// The ID of the current run.
@@ -118,7 +127,7 @@ impl<E: Clone> TransactionDriver<E> {
 
     /// The number of leading commands that fit one request.
     pub fn fitting(&self, commands: &[Command]) -> usize {
-        batch::fitting(commands.iter(), self.request_bytes_max)
+        batch::fitting_within(commands.iter(), self.request_bytes_max, self.step_commands_max)
     }
 
     /// Locks the commands' keys, and runs the commands of each key in order. Leads to [`Step::Staged`],
@@ -145,7 +154,8 @@ impl<E: Clone> TransactionDriver<E> {
         let of_primary = || writes.iter().filter(|(key, _)| is_primary(key)).map(|(_, write)| write);
         // The commit carries all of the primary's writes, or none. Writes that exceed one request are staged
         // like those of the other keys.
-        let can_carry = batch::fitting(of_primary(), self.request_bytes_max) == of_primary().count();
+        let fitting = batch::fitting_within(of_primary(), self.request_bytes_max, self.step_commands_max);
+        let can_carry = fitting == of_primary().count();
         let carried: Vec<Command> =
             writes.extract_if(.., |(key, _)| can_carry && is_primary(key)).map(|(_, write)| write).collect();
         carried.iter().for_each(|write| self.run.count(write));
@@ -274,7 +284,9 @@ impl<E: Clone> TransactionDriver<E> {
 
     fn begin_staging(&mut self, commands: Vec<(Key, Command)>, last_writes: Option<Vec<Command>>) {
         commands.iter().for_each(|(_, command)| self.run.count(command));
-        let batch = StagingBatch::new(commands);
+        // The retry of a long step does not get the replies of its commands, and only a commit needs none.
+        let commands_max = if last_writes.is_some() { self.step_commands_max } else { COMMANDS_MAX };
+        let batch = StagingBatch::new(commands, commands_max);
         let phase = match self.admit(batch.keys()) {
             Ok(()) => Phase::Staging(batch, last_writes),
             Err(limit) => Phase::Discarding(RunEnding::TooLarge(limit)),

@@ -4,7 +4,7 @@
 //! loads take. If a page has been deleted meanwhile, the call goes to a proposer.
 
 use super::{Next, RegisterCall};
-use crate::consensus::pages::working_set::{Load, WorkingSet, too_many_pages};
+use crate::consensus::pages::working_set::{Load, READ_PAGES_BYTES_MAX, WorkingSet, too_many_pages};
 use crate::consensus::preference::Preference;
 use crate::quorum::operation::Cx;
 use alloc::boxed::Box;
@@ -55,7 +55,13 @@ impl RegisterCall {
             cx.out.count(Count::Register(RegisterCount::FastRead));
             return Next::Done(Ok(replies));
         }
-        let load = working_set.load(faults.into_iter().collect(), &self.target, self.answer_by, cx);
+        let load = working_set.load(
+            faults.into_iter().collect(),
+            READ_PAGES_BYTES_MAX,
+            &self.target,
+            self.answer_by,
+            cx,
+        );
         self.read = None;
         self.after_load(Box::new(evaluation), load, preference, cx)
     }
@@ -73,7 +79,7 @@ impl RegisterCall {
                 Next::Wait
             }
             Load::Complete => self.evaluate(*evaluation, preference, cx),
-            Load::TooLarge => self.fail(too_many_pages()),
+            Load::TooLarge => self.fail(too_many_pages(READ_PAGES_BYTES_MAX)),
             Load::Missing(_) | Load::Failed => self.route(preference, cx),
         }
     }

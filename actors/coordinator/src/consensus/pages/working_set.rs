@@ -16,9 +16,10 @@ use anser_proto::Tick;
 use anser_proto::client::Failure;
 use anser_proto::objection::Objection;
 
-/// Most bytes of pages that are loaded for one read or batch. The largest removal from a sorted set needs
-/// 72 MiB of leaves.
-const LOADED_BYTES_MAX: usize = 96 << 20;
+/// Most bytes of pages that are loaded for one read.
+pub(in crate::consensus) const READ_PAGES_BYTES_MAX: usize = 96 << 20;
+/// The same for a batch of writes. One step of a transaction may need all pages that its gateway has loaded.
+pub(in crate::consensus) const BATCH_PAGES_BYTES_MAX: usize = 256 << 20;
 
 /// The state of a load.
 #[derive(Debug)]
@@ -53,9 +54,16 @@ impl WorkingSet {
         self.wave.as_ref().map(|wave| wave.op)
     }
 
-    pub fn load(&mut self, pages: Vec<PageRef>, target: &Target, deadline: Tick, cx: &mut Cx<'_>) -> Load {
+    pub fn load(
+        &mut self,
+        pages: Vec<PageRef>,
+        bytes_max: usize,
+        target: &Target,
+        deadline: Tick,
+        cx: &mut Cx<'_>,
+    ) -> Load {
         self.bytes += pages.iter().map(|page| page.bytes as usize).sum::<usize>();
-        if self.bytes > LOADED_BYTES_MAX {
+        if self.bytes > bytes_max {
             return Load::TooLarge;
         }
         self.unsent = pages;
@@ -96,6 +104,6 @@ impl WorkingSet {
 }
 
 /// The failure of a request that alone exceeds the limit.
-pub(in crate::consensus) fn too_many_pages() -> Failure {
-    Objection::TooManyPages { mib: LOADED_BYTES_MAX as u64 >> 20 }.into()
+pub(in crate::consensus) fn too_many_pages(bytes_max: usize) -> Failure {
+    Objection::TooManyPages { mib: bytes_max as u64 >> 20 }.into()
 }

@@ -5,7 +5,7 @@
 
 use super::{Basis, Proposer, Stage};
 use crate::consensus::pages::wave::count;
-use crate::consensus::pages::working_set::{Load, WorkingSet, too_many_pages};
+use crate::consensus::pages::working_set::{BATCH_PAGES_BYTES_MAX, Load, WorkingSet, too_many_pages};
 use crate::quorum::failure::Setback;
 use crate::quorum::operation::Cx;
 use alloc::vec::Vec;
@@ -46,7 +46,13 @@ impl Proposer {
             }));
             return self.fail_faulting_call(Objection::LostPage.into(), cx);
         }
-        let load = self.faults.working_set.load(pages, &self.target, self.header.deadline, cx);
+        let load = self.faults.working_set.load(
+            pages,
+            BATCH_PAGES_BYTES_MAX,
+            &self.target,
+            self.header.deadline,
+            cx,
+        );
         self.after_load(load, cx);
     }
 
@@ -62,7 +68,7 @@ impl Proposer {
                     ..BatchFaults::default()
                 }
             }
-            Load::TooLarge => return self.fail_faulting_call(too_many_pages(), cx),
+            Load::TooLarge => return self.fail_faulting_call(too_many_pages(BATCH_PAGES_BYTES_MAX), cx),
             Load::Failed => return self.back_off(cx),
         }
         if let Stage::Loading(basis) = core::mem::replace(&mut self.stage, Stage::Idle) {

@@ -38,6 +38,9 @@ const RETRY_MS_GC: u64 = 1_000;
 /// all unflushed edits, which slows that flush. Its end usually passes through the same proposer. The same
 /// holds for withheld writes, their key's kept replies and the confirmations.
 const BACKLOG_RETRY_MS_MAX: u64 = 1_600;
+/// Withheld writes also pause for [`RETRY_ROUNDS`], up to this time. A round on the edits of a large
+/// transaction can take seconds.
+const WITHHELD_ROUNDS_MS_MAX: u64 = 10_000;
 /// A lease lasts at least this many of the proposer's rounds, so that transactions finish on slow disks too.
 const LEASE_ROUNDS_MIN: u64 = 8;
 /// A transaction waits for this many of the holder's leases, since the holder may itself be waiting for a
@@ -120,7 +123,7 @@ impl Parking {
         let previous = self.holder();
         self.decided = self.proposed.take();
         self.review_at = if self.decided.is_some() { cx.now.tick } else { NEVER };
-        self.park_withheld(queue, verdicts, cx);
+        self.park_withheld(queue, verdicts, round_us, cx);
         self.park_backlogged(queue, verdicts, cx);
         let blocked = verdicts.iter().filter(|verdict| matches!(verdict, Verdict::Blocked)).count();
         if blocked > 0 {
@@ -174,7 +177,13 @@ impl Parking {
         queue.fill(is_due, fits);
     }
 
-    fn park_withheld(&mut self, queue: &mut KeyQueue<RegisterCall>, verdicts: &[Verdict], cx: &mut Cx<'_>) {
+    fn park_withheld(
+        &mut self,
+        queue: &mut KeyQueue<RegisterCall>,
+        verdicts: &[Verdict],
+        round_us: u64,
+        cx: &mut Cx<'_>,
+    ) {
         let has_withheld = verdicts.contains(&Verdict::Withheld);
         if !has_withheld && self.withheld_until == Tick(0) {
             return;
@@ -191,8 +200,9 @@ impl Parking {
         queue.put_back(is_withheld);
         if has_withheld {
             self.withheld_retries = if has_progressed { 0 } else { self.withheld_retries.saturating_add(1) };
-            self.withheld_until =
-                cx.now.tick.plus_ms(backoff(RETRY_MS_MAX, BACKLOG_RETRY_MS_MAX, self.withheld_retries));
+            let pause_ms = backoff(RETRY_MS_MAX, BACKLOG_RETRY_MS_MAX, self.withheld_retries);
+            let rounds_ms = (round_us.saturating_mul(RETRY_ROUNDS) / 1000).min(WITHHELD_ROUNDS_MS_MAX);
+            self.withheld_until = cx.now.tick.plus_ms(pause_ms.max(rounds_ms));
             queue.waiting_mut().for_each(|call| call.report_blocked(cx));
         } else if has_progressed {
             self.withheld_until = Tick(0);

@@ -10,7 +10,7 @@ use crate::types::tracker::slow::WrittenUpdate;
 use alloc::boxed::Box;
 use anser_model::ring::{Blind, Conflicts};
 use anser_model::state::register::Request;
-use anser_model::types::operation::Command;
+use anser_model::types::operation::{COMMANDS_MAX, Command};
 use anser_model::{Key, KeyspaceName, Level, NodeId};
 use anser_proto::Tick;
 use anser_proto::client::Failure;
@@ -55,7 +55,7 @@ impl RoutedUpdate {
         if request.retry {
             return Err(Failure::NotLinearizable);
         }
-        check_limits(&request.commands, view.config.value_bytes_max)?;
+        check_limits(&request.commands, COMMANDS_MAX, view.config.value_bytes_max)?;
         let supersedes =
             keyspace_info.blind == Blind::Supersede || keyspace_info.conflicts == Conflicts::LastWriteWins;
         if !supersedes && !is_purge {

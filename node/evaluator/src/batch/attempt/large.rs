@@ -28,7 +28,7 @@ pub(super) enum BatchSize {
 
 impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
     pub(super) fn size_of(&self, evaluation: &BatchEvaluation) -> BatchSize {
-        if !self.guesses.is_large() && evaluation.written_bytes() <= LARGE_BYTES {
+        if !self.guesses.is_large() && self.written_bytes <= LARGE_BYTES {
             return BatchSize::Small;
         }
         let calls = self.members.iter().filter(|member| !member.is_postponed).count();

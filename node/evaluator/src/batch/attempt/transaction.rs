@@ -8,12 +8,13 @@ use super::unlocked::Comparison;
 use super::{BatchAttempt, CONFIRMATION_TIMEOUT_MIN, FOLLOW_UP_TIMEOUT_MIN, Waiting};
 use crate::batch::drafts::Drafts;
 use crate::batch::evaluation::BatchEvaluation;
+use crate::batch::guesses::LARGE_BYTES;
 use crate::batch::host::{BatchHost, CallFailure};
 use crate::batch::interruption::Interruption;
 use anser_model::Key;
 use anser_model::types::operation::{Command, PieceCommand, Reply};
 use anser_proto::Capability;
-use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, TransactionLimit};
+use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, KEYS_MAX, TransactionLimit};
 use anser_proto::drivers::transaction::{RunEnding, Step};
 use futures_util::future::join;
 use std::collections::BTreeSet;
@@ -23,6 +24,8 @@ use std::time::Duration;
 /// The further time of a request for each MiB in the batch's keys. However small its commands are, a lock
 /// replicates both the value and the draft of its key, and the keys share the network.
 const TIME_PER_MIB: Duration = Duration::from_millis(500);
+/// Loading pages counts as a transfer of their size divided by this number.
+const PAGE_TRANSFER_PARTS: usize = 8;
 /// For the length of a lease, this many bytes of values count as one key.
 const BYTES_PER_KEY: usize = 2 << 10;
 /// A batch is *wide* if it uses more keys than this, and has not declared them all.
@@ -53,7 +56,7 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         // key instead of wounding each other.
         self.next_primary = self.waiting.key().or(Some(&primary)).cloned();
         let mut evaluation = self.lock(&primary, rehearsal).await?;
-        let mut drafts = Drafts::new(primary);
+        let mut drafts = Drafts::new(primary.clone());
         let mut is_late = false;
         // A wrong guess or a dropped call invalidates the evaluation. The locks stay, so no guess is wrong
         // more than twice. The loop ends at the deadline, unless a repetition has fewer calls.
@@ -80,7 +83,11 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
             evaluation = self.evaluate().await?;
         }
         // The primary's writes are sent only now, so its draft never needs to be replaced.
-        self.driver.commit(drafts.remaining(evaluation));
+        let mut writes = drafts.remaining(evaluation);
+        if self.host.holds_commit() {
+            self.hold(&primary, std::mem::take(&mut writes)).await?;
+        }
+        self.driver.commit(writes);
         self.drive(CONFIRMATION_TIMEOUT_MIN).await.map(drop).map_err(Interruption::from)
     }
 
@@ -96,6 +103,10 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         let declared = certain.map(|member| member.call.keys.len()).max().unwrap_or(0);
         let weight = if self.is_wide() { WIDE_KEY_WEIGHT } else { 1 };
         self.driver.expect_keys(declared.max(self.precedent.keys.len() * weight));
+        if self.host.holds_commit() {
+            // Even a small run waits for the large ones of its block, and a short lease is not renewed.
+            self.driver.expect_keys(KEYS_MAX);
+        }
         let asked_at = self.host.now();
         // The lock returns the primary's content, which thus needs no guess.
         self.driver.stage(vec![(primary.clone(), Command::Piece(PieceCommand::Image))]);
@@ -229,7 +240,9 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
 
     /// The further time of each request. Without it, a run on large values would always fail.
     pub(super) fn transfer_time(&self) -> Duration {
-        TIME_PER_MIB * (self.value_bytes() >> 20) as u32
+        // Even a small request, such as the commit, replicates its key's whole draft.
+        let bytes = self.value_bytes() + self.written_bytes + self.guesses.page_bytes() / PAGE_TRANSFER_PARTS;
+        TIME_PER_MIB * (bytes >> 20) as u32
     }
 
     /// Sends requests until the driver has replies, or the run ends.
@@ -247,11 +260,16 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
                 Step::Staged(replies) => return Ok(replies),
                 Step::Ended(ending) => return Err(ending),
             };
-            let sent_bytes: usize =
-                parts.iter().flat_map(|part| &part.commands).map(Command::payload_bytes).sum();
-            let transfer_time = self.transfer_time() + TIME_PER_MIB * (sent_bytes >> 20) as u32;
-            let timeout = self.driver.timeout(self.time_left().max(timeout_min) + transfer_time);
-            let results = lease.send(self.host, parts, timeout).await;
+            let timeout = self.driver.timeout(self.time_left().max(timeout_min) + self.transfer_time());
+            // One round on a large draft can outlast the lease. The primary's own draft extends it (I-431).
+            let may_outlast_lease = self.written_bytes > LARGE_BYTES
+                && parts.iter().all(|part| Some(&part.key) != self.driver.primary());
+            let sending = lease.send(self.host, parts, timeout);
+            let results = if may_outlast_lease {
+                Box::pin(lease.keep_during(self.host, sending)).await
+            } else {
+                sending.await
+            };
             if results.iter().any(Result::is_err) {
                 self.failed_timeout_max = self.failed_timeout_max.max(Some(timeout));
             } else {

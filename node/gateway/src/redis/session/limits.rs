@@ -8,6 +8,8 @@ use std::time::Duration;
 
 /// A transaction that writes more may outlast the longest lease, which cannot be renewed before protocol 7.
 const UNRENEWED_BYTES_MAX: usize = 16 << 20;
+/// A queued block may take this much, or three quarters of a larger limit on the buffers of all connections.
+const QUEUED_BYTES_MIN: usize = 80 << 20;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionLimits {
@@ -33,7 +35,7 @@ impl Default for SessionLimits {
         SessionLimits {
             workspace: anser_evaluator::WorkspaceLimits::default(),
             queued_max: 100_000,
-            queued_bytes_max: 64 << 20,
+            queued_bytes_max: 192 << 20,
             block_bytes_max: COMMAND_BYTES_MAX,
             final_keys: KeyLimits::USED,
             request_commands_max: COMMANDS_MAX,
@@ -54,6 +56,12 @@ impl Session {
     pub(crate) fn block_bytes_max(&self) -> usize {
         let bytes_max = self.service.limits.block_bytes_max;
         if self.has_large_transactions() { bytes_max } else { bytes_max.min(UNRENEWED_BYTES_MAX) }
+    }
+
+    /// [`SessionLimits::queued_bytes_max`], or less on a small node, which would close the connection first.
+    pub(crate) fn queued_bytes_max(&self) -> usize {
+        let affordable_bytes = QUEUED_BYTES_MIN.max(self.store().config().buffer_bytes_max / 4 * 3);
+        self.service.limits.queued_bytes_max.min(affordable_bytes)
     }
 
     /// The limits of a large collection that every replica grants.

@@ -3,7 +3,7 @@
 //! | plan | commit |
 //! |---|---|
 //! | commands that fit one request | that [request](super::request) |
-//! | any other, if its client may run transactions | [combined](super::combined) with other waiting plans |
+//! | any other, or reads beyond a replica's limit, if its client may run transactions | [combined](super::combined) with other waiting plans |
 //! | any other, in an available keyspace or with a read grant | by [revision](super::revision) |
 
 use super::call::{self, Prepared, ScriptCall};
@@ -16,7 +16,7 @@ use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{StoreError, WriteKind};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
-use anser_model::types::operation::Command;
+use anser_model::types::operation::{Command, Rejection};
 use anser_resp::{Compound, Frame, ScriptAction};
 use tokio::time::Instant;
 
@@ -25,7 +25,13 @@ pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
     if let Some(key) = key
         && let Some(commands) = one_request(plan)
     {
-        return request::send(plan, key, plan.watched.get(key).copied(), commands).await;
+        let may_read_more = commands.iter().any(Command::is_read);
+        let result = request::send(plan, key, plan.watched.get(key).copied(), commands).await;
+        // The refusal has had no effect, and a read of a copy returns more elements than a replica does.
+        let is_too_long = matches!(&result, Err(failure) if *failure == Rejection::TooManyElements.into());
+        if !(is_too_long && may_read_more && plan.session.may_run_transactions()) {
+            return result;
+        }
     }
     // Boxed, since its state would enlarge the future of every key of a block.
     Box::pin(on_copies(plan, key)).await

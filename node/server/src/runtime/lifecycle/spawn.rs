@@ -172,7 +172,12 @@ fn replica(config: &NodeConfig, member: Member, shard: u32, shards: u32, budget:
     };
     let per_shard = |rate: Option<u64>| NonZeroU64::new(rate? / u64::from(shards));
     let defaults = ShardLimits::default();
+    let mut paging = defaults.paging;
+    if let (Some(extensions), Some(bytes)) = (&mut paging.extensions, config.timers.unsized_bytes) {
+        extensions.unsized_bytes = bytes.get();
+    }
     let limits = ShardLimits {
+        paging,
         pending_bytes_max: budget.shard_requests,
         value_bytes_max: config.max_value_bytes,
         retry_window_ms: millis(config.timers.retry_window),

@@ -12,7 +12,8 @@ use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::key::Key;
 use crate::types::operation::{
-    Age, Claim, Entry, LEASE_MS_MAX, RENEWED_LEASE_MS_MIN, Revision, TransactionId, put_value, read_value,
+    Age, Claim, EDITS_BYTES_MAX, Entry, LEASE_MS_MAX, RENEWED_LEASE_MS_MIN, Revision, TransactionId,
+    put_value, read_value,
 };
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -22,6 +23,8 @@ pub const RECORDS_MAX: usize = 64;
 /// So does one whose records name keys of this total length, since every proposal stores and sends them. The
 /// largest record does not count, or a single large transaction would stop its queue.
 pub const RECORDS_BYTES_MAX: usize = 1 << 20;
+/// A draft beyond the usual limit on edits extends its lease by this much for each MiB.
+const LEASE_MS_PER_DRAFT_MIB: u64 = 125;
 
 const FLAG_INTENT: u8 = 1;
 const FLAG_SECONDARY: u8 = 2;
@@ -75,8 +78,17 @@ impl Intent {
     /// The rest of the claimed or renewed lease. A lease that begins in the future, or that ends much later
     /// than any can, comes from a wrong clock and counts as over.
     pub fn lease_left_ms(&self, now_ms: u64) -> u64 {
-        let left_ms = self.time_ms.saturating_add(self.claim.lease_ms).saturating_sub(now_ms);
-        if now_ms < self.time_ms || left_ms > 2 * LEASE_MS_MAX { 0 } else { left_ms }
+        let transfer_ms = self.transfer_ms();
+        let ends_at_ms = self.time_ms.saturating_add(self.claim.lease_ms).saturating_add(transfer_ms);
+        let left_ms = ends_at_ms.saturating_sub(now_ms);
+        if now_ms < self.time_ms || left_ms > 2 * LEASE_MS_MAX + transfer_ms { 0 } else { left_ms }
+    }
+
+    /// The time by which a large draft extends the lease (I-431). No renewal can overtake its round.
+    fn transfer_ms(&self) -> u64 {
+        let entry = self.draft.as_ref().and_then(|draft| draft.entry.as_ref());
+        let bytes = entry.map_or(0, |entry| entry.value.stored_bytes());
+        if bytes > EDITS_BYTES_MAX { (bytes as u64 >> 20) * LEASE_MS_PER_DRAFT_MIB } else { 0 }
     }
 
     /// Whether its transaction may keep the key for seconds, by renewing its lease.

@@ -20,8 +20,8 @@ mod string;
 mod view;
 
 use super::environment::Environment;
+use super::{Collection, MERGED_BYTES_MAX, Paged, READ_BYTES_MAX, Value};
 use super::{Command, Condition, Edits, Entry, Expiry, Rejection, Reply, Revision};
-use super::{MERGED_BYTES_MAX, READ_BYTES_MAX, Value};
 use crate::types::pages::BaseLayers;
 use source::EvaluatedKey;
 use view::PagedView;
@@ -70,6 +70,11 @@ pub(super) fn apply_within(
     } else {
         outcome.unwrap_or_else(rejected)
     }
+}
+
+/// All elements of a paged value. They are invalid if `base` then has faults.
+pub(super) fn all_elements(paged: &Paged, base: &BaseLayers<'_>) -> Collection {
+    PagedView::new(paged, base, usize::MAX).whole()
 }
 
 fn rejected(rejection: Rejection) -> (Reply, Edits) {

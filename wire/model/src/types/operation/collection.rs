@@ -206,6 +206,9 @@ impl Collection {
             });
         }
         changes.sort_by(|left, right| left.0.cmp(&right.0));
+        if self.try_change_ends(changes) {
+            return;
+        }
         let mut merged = Vec::with_capacity(self.len() + changes.len());
         let mut old = take(&mut self.elements).into_iter().peekable();
         for (name, content) in changes.iter_mut().map(take) {
@@ -215,6 +218,25 @@ impl Collection {
         }
         merged.extend(old);
         *self = Collection::from_valid(self.kind, merged);
+    }
+
+    /// Applies sorted changes if they only add elements beyond one end, as a push does. Its time must not
+    /// depend on the length, since a transaction can fill a long list before that is paged.
+    fn try_change_ends(&mut self, changes: &mut [(Bytes, Option<Bytes>)]) -> bool {
+        let only_adds = changes.iter().all(|(_, content)| content.is_some())
+            && changes.is_sorted_by(|left, right| left.0 < right.0);
+        let is_front = changes.last().is_some_and(|(name, _)| self.find(name) == Err(0));
+        let is_back = changes.first().is_some_and(|(name, _)| self.find(name) == Err(self.len()));
+        if !only_adds || !(is_front || is_back) {
+            return false;
+        }
+        if !is_back {
+            changes.reverse();
+        }
+        for (name, content) in changes.iter_mut().map(take) {
+            self.insert(name, content.unwrap_or_default());
+        }
+        true
     }
 
     /// The number of elements before a name.

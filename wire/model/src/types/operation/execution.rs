@@ -16,12 +16,11 @@ use alloc::vec::Vec;
 pub const REQUEST_REPLY_BYTES_MAX: usize = 16 << 20;
 
 /// The edits that a command may leave. Only one request or transaction can make so many, since the next waits
-/// for a flush. A register has up to three such layers, its frozen edits, its value and a draft, and must fit
-/// a frame of 64 MiB.
+/// for a flush. A register has up to three such layers: its frozen edits, its value and a draft.
 pub(crate) const EDITS_BYTES_MAX: usize = 20 << 20;
 /// From protocol 7, a transaction's draft may exceed that limit by this much, less the size of the other two
-/// layers. The rest of the frame is left to kept replies.
-pub(crate) const DRAFT_EXTRA_BYTES: usize = 24 << 20;
+/// layers. That fits the largest transaction on a sorted set, where a new member takes two edits.
+pub(crate) const DRAFT_EXTRA_BYTES: usize = 220 << 20;
 /// An upper bound on the size of an element's edits, relative to its own. A new score takes three.
 const EDITS_PER_ELEMENT_MAX: usize = 4;
 

@@ -70,6 +70,12 @@ impl Image {
         self.encoded.len()
     }
 
+    /// The size that counts towards the data that a transaction reads. The edits of a large transaction do
+    /// not count in full, or all reads of their key would be refused until the flush ends.
+    pub fn counted_bytes(&self) -> usize {
+        self.bytes().min(super::EDITS_BYTES_MAX)
+    }
+
     /// The hash of the value, its expiry time, its revision and the layers below it.
     pub fn digest(&self) -> ImageDigest {
         ImageDigest(blake3::hash(&self.encoded).as_bytes().first_chunk().copied().unwrap_or_default())

@@ -8,8 +8,8 @@ use crate::store::fake::reply;
 use anser_model::state::ExecutingReplica;
 use anser_model::state::register::{Paging, ProposeStep, ProposingReplica, Register, Request, Room, Verdict};
 use anser_model::types::operation::{
-    COMMAND_BYTES_MAX, COMMANDS_MAX, Command, PageCommand, PieceCommand, Reply, TransactionCommand,
-    count_commands,
+    COMMAND_BYTES_MAX, COMMANDS_MAX, Command, PageCommand, PieceCommand, Reply, STEP_COMMANDS_MAX,
+    TransactionCommand, count_commands,
 };
 use anser_model::types::pages::{Flush, FlushStep, PageSizes, Pages};
 use anser_model::{DotAuthor, Hlc, InstanceId, Key, KeyState, NodeId, RequestId, RingVersion};
@@ -62,7 +62,8 @@ impl Replicas {
             return reply(Outcome::Failed(Failure::NotAllowed));
         };
         let commands = &execute.request.commands;
-        assert!(count_commands(commands) <= COMMANDS_MAX);
+        let is_step = execute.request.transaction().is_some();
+        assert!(count_commands(commands) <= if is_step { STEP_COMMANDS_MAX } else { COMMANDS_MAX });
         let on_value =
             commands.iter().filter(|it| !matches!(it, Command::Transaction(_) | Command::Piece(_)));
         let limit = self.setup.value_bytes_max;

@@ -6,10 +6,7 @@
 use super::{ProposingReplica, Request, Room, Verdict};
 use crate::state::register::kept::KeptResult;
 use crate::state::register::{ASKING_MS_MAX, KEPT_BYTES_MAX, Proposal};
-use crate::types::operation::{Command, DRAFT_EXTRA_BYTES, EDITS_BYTES_MAX, KeyCommand, TransactionCommand};
-
-/// Most bytes of frozen edits and kept replies beside which the largest restored value fits a frame.
-const BESIDE_RESTORE_BYTES_MAX: usize = EDITS_BYTES_MAX + DRAFT_EXTRA_BYTES + (2 << 20);
+use crate::types::operation::{Command, EDITS_BYTES_MAX, KeyCommand, TransactionCommand};
 
 impl Request {
     /// Whether the request only deletes or restores its key, under any guards. It then needs no page, takes
@@ -96,16 +93,13 @@ impl Proposal {
         }
         let retained_bytes = kept_bytes + self.frozen_bytes();
         let is_flush_large = match request.keeping() {
-            // The edits of a large transaction leave no room for a new value and a draft (I-356).
+            // Each write would replicate the edits of a large transaction again (I-356).
             None => self.frozen_bytes() > EDITS_BYTES_MAX,
             Some(_) if self.kept.as_ref().is_some_and(|kept| kept.is_share_full(request)) => return true,
             // The largest reply would not fit a frame beside two full layers of edits (I-278).
             Some(_) => retained_bytes >= KEPT_BYTES_MAX,
         };
         // A flush that needs a lost page ends only after its value is gone, so the remedies must not wait.
-        let fits = || {
-            retained_bytes <= BESIDE_RESTORE_BYTES_MAX || !request.commands.iter().any(Command::stores_data)
-        };
-        is_flush_large && !(request.only_discards_value() && fits())
+        is_flush_large && !request.only_discards_value()
     }
 }

@@ -89,7 +89,7 @@ impl Proposal {
         self.has_pending_upkeep() && self.entry.as_ref().is_some_and(|entry| is_large(&entry.value))
     }
 
-    /// The size by which a draft may exceed the usual limit on edits, and still fit a frame (I-356).
+    /// The size by which a draft may exceed the usual limit on edits (I-356).
     pub(super) fn extra_draft_bytes(&self, batch: &Batch<'_>) -> usize {
         if !batch.paging.is_extended() {
             return 0;

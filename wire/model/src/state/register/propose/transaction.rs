@@ -11,7 +11,7 @@ use crate::id::GcGeneration;
 use crate::key::Key;
 use crate::state::register::{Backing, CommitRecord, Draft, Intent, Pending, Proposal};
 use crate::types::operation::{
-    Claim, Command, Image, ImageDigest, PieceCommand, Reply, TransactionCommand, TransactionId,
+    COMMANDS_MAX, Claim, Command, Image, ImageDigest, PieceCommand, Reply, TransactionCommand, TransactionId,
 };
 use crate::types::pages::Pages;
 use alloc::boxed::Box;
@@ -106,12 +106,17 @@ impl Request {
     /// The replies that a register keeps for a retry.
     ///
     /// A step that has read keeps none, since they may be large, and a retry reads the locked value again. A
-    /// step whose writes were evaluated elsewhere keeps only its own.
+    /// step whose writes were evaluated elsewhere keeps only its own. A long step is one of those, and all
+    /// its replies might not fit a record (I-430).
     pub fn recorded_part<'a>(&self, replies: &'a [Reply]) -> &'a [Reply] {
         match (self.transaction(), replies) {
             (None, _) => replies,
             _ if self.is_locking_read() => &[],
-            (Some(TransactionCommand::Stage { .. }), _) => replies,
+            (Some(TransactionCommand::Stage { .. }), _)
+                if self.commands.len() <= COMMANDS_MAX || first_rejection(replies).is_some() =>
+            {
+                replies
+            }
             (Some(_), [Reply::Image(_), ..] | []) => &[],
             (Some(_), [verdict, ..]) => slice::from_ref(verdict),
         }
@@ -186,7 +191,7 @@ impl Proposal {
             Some(TransactionCommand::Stage { claim, .. }) if request.is_locking_read() => {
                 self.stage(batch, claim.id, commands)
             }
-            None | Some(TransactionCommand::Stage { .. }) => recorded,
+            None => recorded,
             // An empty record stands for a wrong guess. The key's value cannot change while the intent
             // exists, so its image can be taken again.
             Some(TransactionCommand::Replace { claim, .. }) if recorded.is_empty() => {
@@ -194,7 +199,7 @@ impl Proposal {
                 skipping(image.map_or(Reply::Aborted, Reply::Image), commands)
             }
             Some(_) => {
-                // Only the step's own reply was kept, but the caller expects one reply per command.
+                // Only the step's own reply may have been kept, but the caller expects one reply per command.
                 recorded.resize(request.commands.len(), Reply::Skipped);
                 recorded
             }

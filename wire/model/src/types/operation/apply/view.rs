@@ -9,7 +9,7 @@ use crate::types::operation::{
     COMMAND_BYTES_MAX, Collection, ELEMENT_OVERHEAD_BYTES, Edit, Kind, PAGED_BYTES_MAX, Paged, RemovedRange,
 };
 use crate::types::pages::twins::SCORE_PREFIX_BYTES;
-use crate::types::pages::{BaseLayers, VisibleTuples};
+use crate::types::pages::{BaseLayers, TUPLE_OVERHEAD_BYTES, VisibleTuples};
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -19,7 +19,7 @@ use core::ops::Range;
 
 /// Most bytes of elements that a command removes from a sorted set as a range. It loads their tuples by score
 /// to measure them, which must fit the limit on the pages of a request.
-const RANKS_BYTES_MAX: usize = 72 << 20;
+const RANKS_BYTES_MAX: usize = 96 << 20;
 /// The pages that a removal by name may load, in multiples of the threshold for a removal. By default that is
 /// 80 MiB, halfway between the limits on the pages of a request in 0.6.0 and in this release.
 const NAMED_PAGES_FACTOR: usize = 5;
@@ -93,6 +93,16 @@ impl<'a> PagedView<'a> {
         let bytes = elements.iter().map(|(name, content)| element_bytes(name, content)).sum();
         self.bytes_left.set(bytes_left.checked_sub(bytes));
         elements
+    }
+
+    /// The indices and names of those of a list's items with these indices that equal `item`. They all count
+    /// towards the budget. `None` if some could not be compared.
+    pub fn find(&self, indices: Range<usize>, item: &[u8]) -> Option<Vec<(usize, Bytes)>> {
+        let count = indices.len();
+        let matches = self.tuples.find_content(indices, item, self.afford(count)?);
+        let uncounted_bytes = matches.compared * (ELEMENT_OVERHEAD_BYTES - TUPLE_OVERHEAD_BYTES);
+        self.bytes_left.set(matches.bytes_left.and_then(|left| left.checked_sub(uncounted_bytes)));
+        (matches.compared >= count).then_some(matches.found)
     }
 
     /// The edits of a trim that is too large to read each element, or whose caller has no room for their

@@ -177,18 +177,18 @@ impl Store {
 fn sorted_set_removes_64_mib_in_one_command() {
     const BYTES: usize = 32 << 10;
     let mut store = Store::new(PageSizes::default());
-    for first in (0..2_400).step_by(200) {
+    for first in (0..3_200).step_by(200) {
         store.run(add_members(first..first + 200, BYTES));
         store.settle();
     }
-    assert_eq!(store.run(remove_ranks(1, 2_350)), TOO_MANY);
+    assert_eq!(store.run(remove_ranks(1, 3_100)), TOO_MANY);
     assert_eq!(store.run(remove_ranks(1, 2_048)), Reply::Integer(2_048));
-    assert_eq!(store.payload_bytes(), 352 * (BYTES + 8 + ELEMENT_OVERHEAD_BYTES));
+    assert_eq!(store.payload_bytes(), 1_152 * (BYTES + 8 + ELEMENT_OVERHEAD_BYTES));
     assert!(KeyState::from(store.register.clone()).encode().len() < 3 * BYTES);
-    let kept = Vec::from_iter((0..1).chain(2_049..2_400).map(|number| member(number, BYTES)));
+    let kept = Vec::from_iter((0..1).chain(2_049..3_200).map(|number| member(number, BYTES)));
     assert!(store.scanned_members() == kept);
     store.settle();
-    assert_eq!(store.backing().tree.unwrap().tuples, 2 * 352);
+    assert_eq!(store.backing().tree.unwrap().tuples, 2 * 1_152);
 }
 
 #[test]
