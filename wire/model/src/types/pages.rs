@@ -25,6 +25,7 @@ pub use layer::Layer;
 pub use loaded::{PageMap, Pages};
 pub use name::{FlushId, PAGE_KEY_PREFIX, PageId, PageKeys, PageRef, is_page_key, page_partition};
 pub use page::Page;
+pub(crate) use run::TUPLE_OVERHEAD_BYTES;
 pub(crate) use segments::TupleChange;
 pub use sweep::{Sweep, SweepStep};
 pub(crate) use tombstones::RangeTombstone;

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use core::ops::Range;
 
 /// The least encoded size of a tuple, besides its name and content.
-pub(super) const TUPLE_OVERHEAD_BYTES: usize = END_BYTES + 1;
+pub(crate) const TUPLE_OVERHEAD_BYTES: usize = END_BYTES + 1;
 const END_BYTES: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,6 +104,27 @@ impl TupleRun {
     pub fn shared_tuple(&self, index: usize) -> (Bytes, Bytes) {
         let (name, content) = self.tuple(index);
         (self.data.slice_ref(name), self.data.slice_ref(content))
+    }
+
+    /// Whether one of these tuples has a content.
+    pub fn has_content(&self, tuples: Range<usize>, content: &[u8]) -> bool {
+        let Some(&last) = content.last() else {
+            return tuples.into_iter().any(|index| self.tuple(index).1.is_empty());
+        };
+        let data: &[u8] = &self.data;
+        let ends = self.ends();
+        // A content ends its tuple, so one byte rules out most tuples without decoding them.
+        for index in tuples {
+            let Some(end) = ends.get(index) else { break };
+            let end = u32::from_le_bytes(*end).wrapping_sub(self.base) as usize;
+            if data.get(end.wrapping_sub(1)) == Some(&last)
+                && data.get(..end).is_some_and(|before| before.ends_with(content))
+                && self.tuple(index).1 == content
+            {
+                return true;
+            }
+        }
+        false
     }
 
     /// The number of tuples before `name`.

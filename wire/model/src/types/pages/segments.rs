@@ -8,6 +8,7 @@
 use super::run::{RunWriter, TUPLE_OVERHEAD_BYTES, TupleRun};
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::ops::Range;
 
 /// Most edits of a segment.
 const SEGMENT_EDITS_MAX: usize = 256;
@@ -101,6 +102,20 @@ impl SegmentedRun {
     pub fn effect(&self, index: usize) -> Option<u8> {
         let (segment, index) = self.locate(index)?;
         segment.effects.get(index).copied()
+    }
+
+    /// See [`TupleRun::has_content`].
+    pub fn has_content(&self, mut tuples: Range<usize>, content: &[u8]) -> bool {
+        while !tuples.is_empty()
+            && let Some((segment, first)) = self.locate(tuples.start)
+        {
+            let count = tuples.len().min(segment.effects.len().saturating_sub(first)).max(1);
+            if segment.tuples.has_content(first..first + count, content) {
+                return true;
+            }
+            tuples.start += count;
+        }
+        false
     }
 
     /// The number of tuples before `name`.

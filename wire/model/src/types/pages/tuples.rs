@@ -3,6 +3,7 @@
 //! A read that lacks a page records a *fault*, and continues with an arbitrary result, so that one pass finds
 //! the missing pages of a whole batch. Invariant (I-70): the caller discards all results after a fault.
 
+mod by_content;
 mod by_name;
 mod measure;
 
@@ -132,6 +133,8 @@ struct Reading {
     tuples: Vec<(Bytes, Bytes)>,
 }
 
+type LeafVisitor<'a> = dyn FnMut(&TupleRun, Span<'_>, &mut Reading) + 'a;
+
 impl Reading {
     fn spend(&mut self, bytes: usize) {
         self.bytes_left = self.bytes_left.and_then(|left| left.checked_sub(bytes));
@@ -187,11 +190,16 @@ impl<'a> VisibleTuples<'a> {
     /// `bytes_max`.
     pub fn read(&self, wanted: Range<usize>, bytes_max: usize) -> Vec<(Bytes, Bytes)> {
         let mut reading = Reading { wanted, bytes_left: Some(bytes_max), tuples: Vec::new() };
-        match self.base.tree {
-            Some(root) => self.read_page(root, Span::WHOLE, &mut reading),
-            None => self.read_leaf(&NO_TUPLES, Span::WHOLE, &mut reading),
-        }
+        self.visit_leaves(&mut reading, &mut |leaf, span, reading| self.read_leaf(leaf, span, reading));
         reading.tuples
+    }
+
+    /// Visits the leaves with wanted tuples in order, until the limit of the read is exceeded.
+    fn visit_leaves(&self, reading: &mut Reading, visit: &mut LeafVisitor<'_>) {
+        match self.base.tree {
+            Some(root) => self.visit_page(root, Span::WHOLE, reading, visit),
+            None => visit(&NO_TUPLES, Span::WHOLE, reading),
+        }
     }
 
     fn rank_in_tree(&self, name: &[u8]) -> usize {
@@ -216,7 +224,13 @@ impl<'a> VisibleTuples<'a> {
         start.max(wanted.start)..end.min(wanted.end)
     }
 
-    fn read_page(&self, reference: PageRef, span: Span<'a>, reading: &mut Reading) {
+    fn visit_page(
+        &self,
+        reference: PageRef,
+        span: Span<'a>,
+        reading: &mut Reading,
+        visit: &mut LeafVisitor<'_>,
+    ) {
         if self.overlap(span, reference.tuples as usize, &reading.wanted).is_empty() {
             return;
         }
@@ -225,13 +239,13 @@ impl<'a> VisibleTuples<'a> {
             return reading.spend(if reference.height == 0 { reference.bytes as usize } else { usize::MAX });
         };
         if reference.height == 0 {
-            return self.read_leaf(page.tuples(), span, reading);
+            return visit(page.tuples(), span, reading);
         }
         for child in self.children_within(page, span, reading.wanted.clone()) {
             if reading.bytes_left.is_none() {
                 break;
             }
-            self.read_page(child.page, span.of_child(page, child), reading);
+            self.visit_page(child.page, span.of_child(page, child), reading, visit);
         }
     }
 

@@ -125,12 +125,16 @@ fn find(
     while compared < end && found.len() < limit {
         // The parts double, so that a near match loads few pages, and a distant one needs few passes.
         let distances = compared..end.min(compared + compared.min(view.affordable()).max(1));
-        let part = from_end(list, from, distances.clone());
-        if part.len() < distances.len() {
-            break;
-        }
         compared = distances.end;
-        found.extend(distances.zip(&part).filter_map(|(distance, element)| matching(distance, element)));
+        let indices = match from {
+            End::Front => distances,
+            End::Back => list.len() - distances.end..list.len() - distances.start,
+        };
+        let Some(mut matches) = view.find(indices, item) else { break };
+        if from == End::Back {
+            matches.reverse();
+        }
+        found.append(&mut matches);
     }
     found.truncate(limit);
     found

@@ -30,6 +30,17 @@ fn commands_beyond_their_budget_are_rejected_and_change_nothing() {
 }
 
 #[test]
+fn search_counts_the_leaves_that_it_does_not_merge() {
+    let mut store = Store::new(PageSizes::default());
+    let search = Command::List(ListCommand::Remove { item: "absent".into(), count: 1 });
+    for (items, reply) in [(0..16_000, Reply::Integer(0)), (16_000..17_000, TOO_MANY)] {
+        store.run(push(items, 1_000));
+        store.settle();
+        assert_eq!(store.run(search.clone()), reply);
+    }
+}
+
+#[test]
 fn copies_have_a_lower_limit_than_reads_and_removals() {
     let mut store = Store::new(PageSizes::default());
     for first in [0, 4, 8, 12, 16] {
