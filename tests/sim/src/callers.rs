@@ -4,6 +4,7 @@
 //! Deliberately absent: Lua and the Redis protocol. A [`program`] stands for a script, and may run the
 //! commands of a [`script`].
 
+mod baton;
 mod process;
 mod program;
 mod requests;
@@ -11,6 +12,7 @@ mod script;
 mod stalls;
 mod workers;
 
+pub(crate) use baton::BatonCall;
 pub(crate) use process::Process;
 pub(crate) use program::CallProgram;
 

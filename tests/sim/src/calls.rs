@@ -2,7 +2,7 @@
 //! replies and timers.
 
 use crate::actor::Mail;
-use crate::callers::{CallProgram, Process};
+use crate::callers::{BatonCall, CallProgram, Process};
 use crate::clients::job_queues::{HUGE_BYTES, HUGE_QUEUE, SMALL_BYTES};
 use crate::cluster::Cluster;
 use crate::job::Job;
@@ -28,6 +28,8 @@ const SCRIPTS_PER_TURN_MAX: u64 = 2;
 const PATIENCE_US: (u64, u64) = (300 * MS, 4 * SECOND);
 /// All calls turn to another ledger at this interval.
 const FOCUS_US: u64 = 1500 * MS;
+/// One in this many runs also has a call on the baton in each turn.
+const BATON_RUNS_ONE_IN: u64 = 3;
 /// A gateway with this many tasks gets no further requests on job queues, as if all its workers were waiting.
 const WORKERS_MAX: usize = 4;
 /// One in this many runs has elements that fill a receiver's share. Their proposals are slow to simulate.
@@ -60,7 +62,13 @@ pub(crate) fn take_turn(cluster: &mut Cluster, n: usize) {
             }
         });
     }
+    let has_baton = cluster.seed.is_multiple_of(BATON_RUNS_ONE_IN);
+    // A call that joins a batch which writes takes no unlocked read, so each node keeps to one kind.
+    let baton_call = if n.is_multiple_of(2) { BatonCall::Pass } else { BatonCall::Count };
     run(cluster, n, |process| {
+        if has_baton {
+            process.submit(CallProgram::on_baton(baton_call), PATIENCE_US.1);
+        }
         for _ in 0..rng.between(1, CALLS_PER_TURN_MAX) {
             process.submit(CallProgram::random(hot, &mut rng), rng.between(PATIENCE_US.0, PATIENCE_US.1));
         }

@@ -334,6 +334,8 @@ impl BatchHost for Gateway {
         self.history(ticket).uses = script.run(ticket.number, &mut fork).expect("no real limit is met");
         self.history(ticket).streams =
             ticket.program.run_on_streams(ticket.number, &mut fork).expect("no real limit is met");
+        self.history(ticket).batons =
+            ticket.program.baton.map(|call| call.run(&mut fork).expect("no real limit is met"));
         if is_undone { Evaluated::Undone } else { Evaluated::Completed(Box::new(fork)) }
     }
 

@@ -1,6 +1,7 @@
 //! A random script on the ledgers. Its keys and writes depend on its reads, so a wrong guess changes both.
-//! Other programs work on the keys that expire, or on streams.
+//! Other programs work on the keys that expire, on streams, or on the baton.
 
+use super::baton::{self, BatonCall};
 use super::script::Script;
 use crate::clients::streams::random_plan;
 use crate::oracle::ledgers::{CallHistory, LEDGERS, Visit, ledger_key};
@@ -42,6 +43,7 @@ pub(crate) struct CallProgram {
     /// Its commands on the keys that expire.
     pub script: Script,
     streams: Vec<StreamPlan>,
+    pub baton: Option<BatonCall>,
 }
 
 impl CallProgram {
@@ -84,6 +86,10 @@ impl CallProgram {
         CallProgram { script: Script::random(rng), ..CallProgram::default() }
     }
 
+    pub fn on_baton(call: BatonCall) -> CallProgram {
+        CallProgram { baton: Some(call), ..CallProgram::default() }
+    }
+
     /// Draws a program on one or two streams. `hot` selects the first stream of most.
     pub fn on_streams(hot: usize, calls: &[CallHistory], rng: &mut SimRng) -> CallProgram {
         let first = if rng.below(4) == 0 { rng.index(STREAMS.len()) } else { hot };
@@ -111,7 +117,8 @@ impl CallProgram {
     pub fn declared_keys(&self) -> Vec<Key> {
         let ledgers = self.steps.iter().filter_map(|step| step.ledger).chain(self.unused);
         let streams = self.streams.iter().map(|plan| stream_key(plan.stream));
-        ledgers.map(ledger_key).chain(self.script.keys.iter().cloned()).chain(streams).collect()
+        let batons = self.baton.into_iter().flat_map(|_| baton::keys());
+        ledgers.map(ledger_key).chain(self.script.keys.iter().cloned()).chain(streams).chain(batons).collect()
     }
 
     /// Runs its commands on streams, as the call with this number.

@@ -2,6 +2,7 @@
 //!
 //! Its futures use no wakers. The process polls all of them after every event.
 
+use super::stalls;
 use crate::clients::job_queues::refuses_extension;
 use crate::kernel::MS;
 use crate::oracle::job_queues::QueueEnding;
@@ -186,6 +187,7 @@ pub(super) async fn send_all(
     timeout: Duration,
 ) -> Vec<Result<Vec<Reply>, PartError<OpError>>> {
     let send_part = |part: Part| async move {
+        stalls::before_part(wiring, &part).await;
         let is_write = !part.commands.iter().all(Command::is_read);
         let has_client = wiring.borrow_mut().rng.chance(STAYING_CLIENTS);
         let is_move = wiring.borrow().has_only_moves && part.commands.iter().any(Command::stores_data);

@@ -1,13 +1,15 @@
 //! I-66: the calls of all batches take effect in one serial order, which agrees with real time.
 //!
 //! A call follows the writer of the last item that it has read, and precedes the writer of the next one. The
-//! check builds an order that respects these dependencies, and fails if they form a cycle.
+//! check builds an order that respects these dependencies, and fails if they form a cycle. The calls on
+//! the baton leave no such dependencies, but in a serial order each finds one baton once that exists.
 
 use crate::oracle::ledgers::{CallFate, CallHistory, Ledgers};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Checks calls whose [guesses are confirmed](super::guesses_are_confirmed).
 pub(crate) fn check(calls: &[CallHistory], ledgers: &Ledgers) -> Result<(), String> {
+    check_batons(calls)?;
     let mut unordered = predecessors(calls, ledgers);
     let answered = |number: &usize| match calls[*number].fate {
         CallFate::Confirmed(at) => at,
@@ -23,6 +25,21 @@ pub(crate) fn check(calls: &[CallHistory], ledgers: &Ledgers) -> Result<(), Stri
             return Err(format!("each of these calls must follow another one: {stuck:?}"));
         };
         unordered.remove(&next);
+    }
+    Ok(())
+}
+
+fn check_batons(calls: &[CallHistory]) -> Result<(), String> {
+    let confirmed = calls.iter().filter_map(|call| match call.fate {
+        CallFate::Confirmed(answered) => Some((call, call.batons?, answered)),
+        CallFate::Unknown | CallFate::Failed => None,
+    });
+    let sightings = confirmed.clone().filter(|(_, batons, _)| *batons > 0);
+    let first_seen = sightings.map(|(_, _, answered)| answered).min().unwrap_or(u64::MAX);
+    for (call, batons, _) in confirmed {
+        if batons > 1 || (batons == 0 && call.invoked > first_seen) {
+            return Err(format!("a call has found {batons} batons: {call:?}"));
+        }
     }
     Ok(())
 }
@@ -68,6 +85,13 @@ mod tests {
     fn write_skew_is_found() {
         let calls = [call(1, 9, &[(0, 0, true), (1, 0, false)]), call(1, 9, &[(0, 0, false), (1, 0, true)])];
         assert!(check(&calls, &vec![vec![0], vec![1]]).is_err());
+    }
+
+    #[test]
+    fn missing_or_doubled_baton_is_found() {
+        let finding = |batons, at| CallHistory { batons: Some(batons), ..call(at, at + 1, &[]) };
+        let with_last = |batons| check(&[finding(0, 1), finding(1, 3), finding(batons, 5)], &Vec::new());
+        assert_eq!([0, 1, 2].map(|batons| with_last(batons).is_ok()), [false, true, false]);
     }
 
     /// Fekete et al., "A Read-Only Transaction Anomaly Under Snapshot Isolation" (2004).

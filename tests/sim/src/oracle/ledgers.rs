@@ -59,6 +59,8 @@ pub(crate) struct CallHistory {
     pub uses: Vec<KeyUse>,
     /// Its uses of streams.
     pub streams: Vec<StreamUse>,
+    /// The number of batons that it has found, if it has looked for them.
+    pub batons: Option<usize>,
     /// The ledger of its first visit, if it has watched that.
     pub watched: Option<WatchedLedger>,
     /// Whether its last evaluation has found that ledger changed.
@@ -74,6 +76,7 @@ impl CallHistory {
             visits: Vec::new(),
             uses: Vec::new(),
             streams: Vec::new(),
+            batons: None,
             watched: None,
             has_failed_watch: false,
         }
