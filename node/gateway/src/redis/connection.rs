@@ -8,6 +8,7 @@ mod dispatch;
 mod encoding;
 mod failed_reads;
 mod group;
+mod keep_alive;
 mod lanes;
 mod long_write;
 mod messages;
@@ -34,6 +35,7 @@ use anser_resp::{ErrorReply, Frame};
 use departure::Departure;
 use dispatch::{CommandDispatcher, Dispatched};
 use encoding::Encoding;
+use keep_alive::KeepAlive;
 use pipeline::Pipeline;
 use socket::RedisSocket;
 use stall_check::StallCheck;
@@ -86,6 +88,7 @@ pub(crate) struct RedisConnection<S> {
     pipeline: Pipeline,
     /// The reply that is partly in the output. No command and no message advances until it is complete.
     encoding: Option<Box<Encoding>>,
+    keep_alive: KeepAlive,
     /// Set once no further command will be dispatched.
     closing: Option<CloseReason>,
     departure: Departure,
@@ -115,6 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             pipeline: Pipeline::new(session.clone()),
             session,
             encoding: None,
+            keep_alive: KeepAlive::default(),
             closing: None,
             departure: Departure::Unnoticed,
             waiting: None,
@@ -216,6 +220,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         self.encode_new_messages()?;
         let has_replied = self.encode_replies(cx);
+        self.keep_client_waiting();
         self.track_waiting(has_replied);
         has_advanced |= has_replied | self.release_messages()?;
         has_advanced |= self.write(cx);
@@ -326,6 +331,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
                 self.encoding = None;
             }
             let Some(mut due) = self.pipeline.replies.pop() else { break };
+            if self.defer_reply(&due) {
+                continue;
+            }
             if let Frame::Error(error) = &due.frame {
                 let neighbours = self.neighbours(cx);
                 if self.must_close_instead(neighbours) {
@@ -460,20 +468,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         self.session.client.has_stalled_for(STALL_WHEN_CLOSING_MAX).then_some(Turn::Abort(reason))
     }
 
-    #[cold]
-    fn overflow(&self, why: &'static str) -> Turn {
-        if let Some(suppressed) = self.session.service.warnings.admit(why) {
-            let address = self.session.client.address;
-            tracing::warn!(
-                target: LOG_TARGET,
-                %address,
-                suppressed,
-                "closed a Redis client's connection: {why}"
-            );
-        }
-        Turn::Abort(CloseReason::Buffers)
-    }
-
     /// Sets the timer to the next time limit, if there is one. Returns whether that has been reached.
     fn is_timer_due(&mut self, cx: &mut Context<'_>) -> bool {
         let stall = if self.is_paused { Some(STALL) } else { self.closing.map(|_| STALL_WHEN_CLOSING_MAX) };
@@ -481,7 +475,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         // A client's timeout must not run out while its reply waits for that of a slow command.
         let batch_deadline = self.batch_started.map(|started| started + BATCH_AGE_MAX);
         let deadlines = [stall_deadline, batch_deadline, self.login_deadline, self.stall_check_deadline()];
-        let Some(deadline) = deadlines.into_iter().flatten().min() else {
+        let Some(deadline) = deadlines.into_iter().flatten().chain(self.keep_alive.due_at).min() else {
             self.timer = None;
             return false;
         };

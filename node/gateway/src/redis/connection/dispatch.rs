@@ -85,6 +85,11 @@ impl CommandDispatcher {
         self.held.is_some() || self.decoder.held_bytes() > 0
     }
 
+    /// Whether `MULTI` has run, and its `EXEC` has not started.
+    pub(super) fn is_in_block(&self) -> bool {
+        self.transaction.is_some()
+    }
+
     pub(super) fn is_blocking(&self) -> bool {
         self.is_blocking
     }

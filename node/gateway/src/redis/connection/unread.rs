@@ -6,7 +6,8 @@
 //! Invariant (I-320): that limit closes no connection whose replies may hold a popped element. Its commands
 //! with large replies are refused instead, and only the budget of all connections can still close it.
 
-use super::RedisConnection;
+use super::{LOG_TARGET, RedisConnection, Turn};
+use crate::metrics::CloseReason;
 use crate::redis::outcome::UNREAD_BYTES_MAX;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -43,5 +44,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// Whether the client may not have read the reply to a write in a linearizable keyspace.
     fn may_owe_data(&self) -> bool {
         self.session.writes() > self.answered_writes && self.session.is_linearizable()
+    }
+
+    #[cold]
+    pub(super) fn overflow(&self, why: &'static str) -> Turn {
+        if let Some(suppressed) = self.session.service.warnings.admit(why) {
+            let address = self.session.client.address;
+            tracing::warn!(
+                target: LOG_TARGET,
+                %address,
+                suppressed,
+                "closed a Redis client's connection: {why}"
+            );
+        }
+        Turn::Abort(CloseReason::Buffers)
     }
 }

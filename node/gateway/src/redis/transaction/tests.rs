@@ -7,6 +7,7 @@ mod clocks;
 mod deliveries;
 mod examples;
 mod grants;
+mod keep_alive;
 mod listings;
 mod oracle;
 mod outages;
