@@ -36,5 +36,5 @@ mod queues;
 #[cfg(test)]
 mod tests;
 
-pub use host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated};
+pub use host::{BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated, HoldOrder};
 pub use queues::{Queues, Turn, run_alone};

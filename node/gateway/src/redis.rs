@@ -15,6 +15,7 @@
 
 mod batches;
 mod blocked;
+mod commit_hold;
 mod connection;
 mod copy_budget;
 pub mod keyspace;
@@ -26,6 +27,7 @@ mod precedence;
 mod retry_codes;
 mod sentinel_listener;
 mod session;
+mod slow_replicas;
 mod stall_recovery;
 mod stream_read;
 mod transaction;

@@ -10,6 +10,7 @@
 //! Invariant (I-316): a request that a wait has left little time does not blame the replicas for its timeout,
 //! unless a request has also failed the previous batch of its queue.
 
+mod held;
 mod large;
 mod transaction;
 mod unlocked;
@@ -240,7 +241,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         while self.drop_abandoned_calls() {
             evaluation = self.evaluate().await?;
         }
-        if evaluation.keys.is_empty() || self.apply(&evaluation).await? {
+        if evaluation.keys.is_empty() || (!self.host.holds_commit() && self.apply(&evaluation).await?) {
             return Ok(());
         }
         if self.time_left().is_zero() {

@@ -91,6 +91,17 @@ pub enum ErrorScope {
     OfCluster,
 }
 
+/// The host's decision about a run whose commit it [holds](BatchHost::holds_commit).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HoldOrder {
+    /// The run verifies that it still has its locks, and asks again.
+    Check,
+    /// It commits.
+    Commit,
+    /// It ends without effect.
+    Cancel,
+}
+
 /// The effects of a batch. All its calls have the same keyspace and the same client name.
 #[expect(async_fn_in_trait, reason = "a batch stays on one thread, so its futures need not be `Send`")]
 pub trait BatchHost {
@@ -145,6 +156,16 @@ pub trait BatchHost {
     /// Whether an abandoned call must end even if it is a clean-up.
     fn must_give_way(&self, _call: &BatchCall<Self::Ticket>) -> bool {
         false
+    }
+
+    /// Whether the batch writes only under locks, and commits only at the host's order.
+    fn holds_commit(&self) -> bool {
+        false
+    }
+
+    /// Waits for the next order to a run that has its locks. It `is_checked` if it has passed a check.
+    async fn await_order(&self, _is_checked: bool) -> HoldOrder {
+        HoldOrder::Commit
     }
 
     /// Ends a call.

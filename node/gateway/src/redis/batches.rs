@@ -7,11 +7,14 @@
 //! Invariant: a task that waits for memory holds no admission. The tasks that have the memory may be waiting
 //! for admission, and so may plain commands.
 
+use super::commit_hold::CommitHold;
 use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::store::{GiveWaySignal, Keyspace, PERSISTENCE, PartDelivery, Persistence, Store, StoreError};
-use anser_evaluator::batch::{self, BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated};
+use anser_evaluator::batch::{
+    self, BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated, HoldOrder,
+};
 use anser_evaluator::{Workspace, WorkspaceLimits};
 use anser_model::types::operation::{Command, Environment, PieceCommand, Reply};
 use anser_model::{Hlc, Key, KeyspaceId};
@@ -66,6 +69,7 @@ struct Ticket {
     is_repeated: bool,
     is_final: bool,
     give_way: Option<GiveWaySignal>,
+    hold: Option<CommitHold>,
     is_brief: bool,
     declared_keys: usize,
     /// The time from which the call is overdue. A large batch postpones only its own copy of it.
@@ -96,6 +100,8 @@ pub(super) struct Submission {
     pub is_final: bool,
     /// If this is raised, the call ends without effect, unless its commit has been sent.
     pub give_way: Option<GiveWaySignal>,
+    /// If set, the call runs alone, and commits only once this is released.
+    pub hold: Option<CommitHold>,
     pub keyspace: Keyspace,
     pub limits: WorkspaceLimits,
     /// A longer evaluation makes a call on one key run alone.
@@ -133,6 +139,7 @@ impl CallBatches {
             is_repeated,
             is_final,
             give_way,
+            hold,
             keyspace,
             limits,
             shared_run_max,
@@ -158,6 +165,7 @@ impl CallBatches {
                 is_repeated,
                 is_final,
                 give_way,
+                hold,
                 is_brief,
                 declared_keys: keys.len(),
                 deadline,
@@ -170,7 +178,12 @@ impl CallBatches {
             began,
             deadline: store.tick().plus_us(left.as_micros() as u64),
         };
-        match self.queues.add(scope, call, |ticket| ticket.messages.is_closed()) {
+        // A held call would stop its queue, in which the next call of its block could wait.
+        let queued = match call.ticket.hold {
+            Some(_) => Err(call),
+            None => self.queues.add(scope, call, |ticket| ticket.messages.is_closed()),
+        };
+        match queued {
             Ok(None) => {}
             Ok(Some(turn)) => drop(spawn_local(async move {
                 let runner = Runner::new(&context, caller);
@@ -196,7 +209,8 @@ struct TaskContext {
 
 impl TaskContext {
     async fn run_alone(self, call: BatchCall<Ticket>, expected_bytes: usize) {
-        let runner = Runner::new(&self, call.ticket.caller.clone());
+        let hold = call.ticket.hold.clone();
+        let runner = Runner { hold, ..Runner::new(&self, call.ticket.caller.clone()) };
         let time_left = Duration::from_micros(call.deadline.since_us(runner.now()));
         match runner.reserve_and_admit(expected_bytes, time_left).await {
             Ok(()) => batch::run_alone(&runner, call).await,
@@ -217,6 +231,7 @@ struct Runner<'a> {
     advances_until: Cell<Instant>,
     memory: Reservation,
     admission: RefCell<Option<SemaphorePermit<'a>>>,
+    hold: Option<CommitHold>,
 }
 
 /// The calls that the current batch has evaluated, whose writes its requests may carry.
@@ -271,6 +286,7 @@ impl<'a> Runner<'a> {
             advances_until: Cell::new(Instant::now()),
             memory: context.budget.empty_reservation(),
             admission: RefCell::new(None),
+            hold: None,
         }
     }
 
@@ -318,6 +334,7 @@ impl<'a> Runner<'a> {
         if self.evaluated.borrow().must_give_way() && part.commands == [Command::Piece(PieceCommand::Peek)] {
             return Err(PartError { error: StoreError::WaitedTooLong, maybe_applied: false });
         }
+        let timeout = self.context.store.step_timeout(&part, timeout);
         let caller = self.caller.borrow().clone();
         let until = Instant::now() + timeout + PERSISTENCE.saturating_sub(LOCK_WAIT);
         let has_client = || self.evaluated.borrow().has_client();
@@ -408,6 +425,10 @@ impl BatchHost for Runner<'_> {
                 .collect();
         }
         let results = join_all(parts.into_iter().map(|part| self.send_part(part, timeout))).await;
+        // The next transaction of its block may need the admission.
+        if self.hold.is_some() {
+            self.admission.take();
+        }
         let now = Instant::now();
         if now < self.advances_until.get() && results.iter().all(Result::is_ok) {
             self.advances_until.set(now + ADVANCE_GAP_MAX);
@@ -432,6 +453,11 @@ impl BatchHost for Runner<'_> {
     }
 
     fn is_abandoned(&self, BatchCall { ticket, .. }: &BatchCall<Ticket>) -> bool {
+        match &ticket.hold {
+            Some(hold) if hold.has_locked() => return false,
+            Some(hold) if hold.has_ended() => return true,
+            _ => {}
+        }
         if ticket.give_way.as_ref().is_some_and(GiveWaySignal::is_raised) {
             return true;
         }
@@ -443,6 +469,15 @@ impl BatchHost for Runner<'_> {
 
     fn must_give_way(&self, call: &BatchCall<Ticket>) -> bool {
         call.ticket.final_give_way().is_some_and(GiveWaySignal::is_raised)
+    }
+
+    fn holds_commit(&self) -> bool {
+        self.hold.is_some()
+    }
+
+    async fn await_order(&self, is_checked: bool) -> HoldOrder {
+        let Some(hold) = &self.hold else { return HoldOrder::Commit };
+        hold.await_order(is_checked).await
     }
 
     fn finish(&self, ticket: Ticket, outcome: CallOutcome<StoreError>) {

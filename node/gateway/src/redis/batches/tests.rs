@@ -69,6 +69,7 @@ fn brief_call_stays_in_its_batch_while_its_thread_is_busy() {
                 is_repeated: false,
                 is_final: false,
                 give_way: None,
+                hold: None,
                 is_brief,
                 declared_keys: 1,
                 deadline: Instant::now(),

@@ -11,16 +11,19 @@ use super::failure::Failure;
 use super::listing::CallListing;
 use super::pace::Deadline;
 use super::plan::{Evaluation, Incomplete, Item, ItemAnswer, Plan, Verdict};
+use super::room_wait::RoomWait;
 use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
+use crate::redis::commit_hold::CommitHold;
 use crate::redis::long_locks::LongLockWait;
 use crate::redis::outcome;
 use crate::redis::session::{protected_keys, unexpected_reply};
+use crate::redis::slow_replicas::SlowReplicaWait;
 use crate::store::{KeyClaim, StoreError, WriteSet};
 use anser_evaluator::batch::{self, CallOutcome, Evaluated};
 use anser_evaluator::{KeyStep, PatternMatches, Workspace};
-use anser_model::Key;
 use anser_model::types::operation::Command;
+use anser_model::{Hlc, Key};
 use anser_proto::consensus::limits::TransactionLimit;
 use anser_resp::Pattern;
 use std::collections::BTreeSet;
@@ -31,19 +34,20 @@ use tokio::time::Instant;
 /// After its deadline, a batch may need this long to release its keys and to find out why it has failed.
 const DIAGNOSIS_WAIT: Duration = Duration::from_secs(1);
 /// The further time of an evaluation with scripts: once, for each script, and at most.
-const SCRIPTS_WAIT: Duration = Duration::from_secs(10);
+const SCRIPTS_WAIT: Duration = Duration::from_secs(30);
 const WAIT_PER_SCRIPT: Duration = Duration::from_millis(2);
-const SCRIPTS_WAIT_MAX: Duration = Duration::from_secs(40);
+const SCRIPTS_WAIT_MAX: Duration = Duration::from_secs(60);
 /// Most commands of a call that is [brief](Submission::is_brief).
 const BRIEF_ITEMS_MAX: usize = 32;
 const OVERTAKEN: &str = "another client may have written one of the script's undeclared keys since this connection \
                          ended its input; nothing was changed; pass every key in KEYS, or keep the connection open";
+const LOST_LOCKS: &str = "not run, since its transaction has lost its locks after a part of it had committed";
 
 /// The reason for which a plan is evaluated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Commit,
-    /// Disk space is low, so it commits only if it turns out to be a [move](Workspace::move_growth_since).
+    /// Disk space is low, so it commits only if it turns out to be a [move](Workspace::is_move_since).
     Move,
     /// Its writes are discarded.
     Rehearsal,
@@ -67,13 +71,30 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let mut deadline = Deadline::new(session, plan.start_by);
     let mut purpose = Purpose::Commit;
     let mut lock_wait = LongLockWait::new(session);
-    // The listing limits the number of its extensions, and the deadline that of the waits.
+    let mut slow_wait = SlowReplicaWait::default();
+    let mut room_wait = RoomWait::new(session);
+    // The listing limits the number of its extensions, and the deadline that of the waits. A move waits for
+    // room as long as its client does.
     loop {
         let submitted = submit(plan, purpose, &listing.keys, deadline.start_by()).await;
         // Only now is the call measured, so that it costs nothing while the disks have room.
         if purpose == Purpose::Commit && matches!(submitted, Err(Failure::Store(StoreError::DiskFull))) {
             purpose = Purpose::Move;
             deadline.extend();
+            continue;
+        }
+        if let Err(Failure::Store(error)) = &submitted
+            && deadline.is_awaited()
+            && let Some(start_by) = Box::pin(slow_wait.outwait(session, error, &plan.declared_keys())).await
+        {
+            deadline = Deadline::new(session, start_by.max(deadline.start_by()));
+            continue;
+        }
+        if let Err(Failure::Store(error)) = &submitted
+            && plan.hold.is_none()
+            && let Some(start_by) = Box::pin(room_wait.outwait(error)).await
+        {
+            deadline = Deadline::new(session, start_by.max(deadline.start_by()));
             continue;
         }
         if matches!(&submitted, Err(Failure::Store(error)) if error.may_stem_from_lock())
@@ -136,6 +157,7 @@ async fn submit(
         is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
         is_final: plan.is_final,
         give_way: plan.may_give_way.then(|| session.give_way_signal()).flatten(),
+        hold: plan.hold.cloned(),
         keyspace: session.keyspace()?,
         limits: session.service.limits.workspace,
         shared_run_max: session.service.limits.shared_run_max,
@@ -143,8 +165,7 @@ async fn submit(
         source: source(plan),
         written_keys: certain_writes(plan),
         only_reads: plan.items.iter().all(only_reads),
-        // A repeated call keeps its age, or newer transactions could win against it forever.
-        began: plan.overdue_since.unwrap_or_else(|| session.store().stamp()),
+        began: priority(plan),
         deadline,
         is_brief: plan.items.len() <= BRIEF_ITEMS_MAX && plan.items.iter().all(is_simple),
     };
@@ -194,10 +215,19 @@ async fn submit(
     }
 }
 
+/// A repeated call keeps its age, or newer transactions could win against it forever.
+fn priority(plan: &Plan<'_>) -> Hlc {
+    let kept = plan.hold.map(|hold| hold.began).or(plan.overdue_since);
+    kept.unwrap_or_else(|| plan.session.store().stamp())
+}
+
 /// Refuses a plan whose client has too many unread replies, or that names too many keys.
 fn check_submission(plan: &Plan<'_>, purpose: Purpose) -> Result<(), Failure> {
     if purpose != Purpose::Rehearsal && plan.session.is_backlogged.get() {
         return Err(outcome::unread_replies().into());
+    }
+    if plan.hold.is_some_and(CommitHold::has_ended) {
+        return Err(StoreError::refused(Cause::Overloaded, LOST_LOCKS).into());
     }
     check_named_keys(plan).map_err(Failure::TooLarge)
 }
@@ -286,8 +316,7 @@ async fn evaluate(
         });
         return (Evaluated::Undone, ending);
     }
-    let admit = |growth_bytes| plan.session.store().admit_move(growth_bytes);
-    if result.is_ok() && before.is_some_and(|before| !fork.move_growth_since(&before).is_some_and(admit)) {
+    if result.is_ok() && before.is_some_and(|before| !fork.is_move_since(&before)) {
         return (Evaluated::Undone, Err(StoreError::DiskFull.into()));
     }
     match result.and_then(|verdict| claim_undeclared_keys(plan, &fork, verdict)) {
@@ -381,6 +410,7 @@ fn conclude(
                 session.record_transaction(durable);
             }
             session.waits.record_success(started, 0);
+            session.excuse_slow_success(started.elapsed());
             Ok(ending)
         }
         CallOutcome::Failed(failure) => Err(failure_of_batch(failure)),

@@ -7,6 +7,7 @@ mod final_transaction;
 mod phases;
 mod pledge;
 mod progress;
+mod series;
 
 pub(super) use progress::Progress;
 

@@ -7,6 +7,7 @@ use super::failure::Failure;
 use super::lending::Lending;
 use crate::cause::Cause;
 use crate::redis::batches::LOCK_WAIT;
+use crate::redis::commit_hold::CommitHold;
 use crate::redis::outcome::frame_bytes;
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
@@ -156,6 +157,8 @@ pub(super) struct Plan<'a> {
     pub is_final: bool,
     /// Whether it may end without effect if it is large, its client has left, and another write waits for it.
     pub may_give_way: bool,
+    /// Set for a transaction of a series, which commits only once this is released.
+    pub hold: Option<&'a CommitHold>,
     /// No request starts after this time.
     pub start_by: Instant,
     /// A batch waits for locks, and restarts, for this much longer.
@@ -179,6 +182,7 @@ impl<'a> Plan<'a> {
             keeps_verdict: true,
             is_final: false,
             may_give_way: true,
+            hold: None,
             start_by,
             lock_wait: LOCK_WAIT,
             overdue_since: None,

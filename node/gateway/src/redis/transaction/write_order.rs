@@ -50,6 +50,11 @@ impl WritePhase {
         WritePhase::Queues,
     ];
 
+    /// Whether its keys may both wake a worker and destroy data. No order of two such keys is safe.
+    pub(super) fn pushes_and_destroys(self) -> bool {
+        matches!(self, WritePhase::Scripts | WritePhase::QueueRewrites)
+    }
+
     /// Whether the keys of this phase gain no data.
     pub(super) fn only_removes(self) -> bool {
         matches!(self, WritePhase::Deletes | WritePhase::QueueRemovals)
@@ -100,7 +105,9 @@ impl WriteOrder {
             WritePhase::Data if key.only_removes() => WritePhase::Deletes,
             _ if key.only_removes() => WritePhase::QueueRemovals,
             WritePhase::Data if key.writes.has_removal => WritePhase::DataRewrites,
-            WritePhase::Queues if key.writes.has_removal => WritePhase::QueueRewrites,
+            WritePhase::Queues if key.writes.has_removal || key.writes.has_overwrite => {
+                WritePhase::QueueRewrites
+            }
             phase => phase,
         }
     }

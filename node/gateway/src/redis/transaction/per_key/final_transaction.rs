@@ -15,6 +15,7 @@ use crate::redis::transaction::plan::{Item, Plan, Verdict};
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_proto::consensus::limits::KeyLimits;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// Whether the keys of a block allow an ordinary transaction. Its data has then ruled that out.
@@ -26,9 +27,13 @@ pub(super) fn is_ordinary(shares: &[Share]) -> bool {
 /// lock if its key is absent.
 pub(super) fn may_fit<'a>(session: &Session, shares: impl Iterator<Item = &'a Share> + Clone) -> bool {
     let adding = shares.clone().filter(|share| share.key_items().may_add());
+    may_lock(session, shares) && KeyLimits::SCRIPT.check_all(keys(adding)).is_ok()
+}
+
+/// Like [`may_fit`], but for a [series](super::series). Only the limits during an upgrade can rule that out.
+pub(super) fn may_lock<'a>(session: &Session, shares: impl Iterator<Item = &'a Share> + Clone) -> bool {
     let limits = [session.key_limits(true), session.service.limits.final_keys];
     limits.iter().all(|limits| limits.check_all(keys(shares.clone())).is_ok())
-        && KeyLimits::SCRIPT.check_all(keys(adding)).is_ok()
         && written_bytes(shares.flat_map(|share| &share.items)) <= session.block_bytes_max()
 }
 
@@ -36,12 +41,17 @@ fn keys<'a>(shares: impl Iterator<Item = &'a Share>) -> impl Iterator<Item = &'a
     shares.filter_map(|share| share.key.as_ref())
 }
 
-fn written_bytes<'a>(items: impl Iterator<Item = &'a Item>) -> usize {
+pub(super) fn written_bytes<'a>(items: impl Iterator<Item = &'a Item>) -> usize {
     let bytes = |item: &Item| match item {
         Item::Command(_, command) => command.payload_bytes(),
         Item::Reply(_) | Item::Step(_) | Item::Script(_) => 0,
     };
     items.map(bytes).sum()
+}
+
+/// The further time of a transaction with these keys and items.
+pub(super) fn allowance(keys: usize, items: &[Item]) -> Duration {
+    pace::allowance(keys, written_bytes(items.iter()))
 }
 
 /// Gives all shares their answers, or none. `is_pledged` tells whether an earlier phase may have destroyed
@@ -60,8 +70,7 @@ pub(super) async fn commit(
     // No item uses two keys, so only the order within each share matters.
     let items = Vec::from_iter(shares.iter().flat_map(|(share, _)| &share.items).cloned());
     // Not the block's deadline, which may be far off, or too near for so many keys.
-    let allowance = pace::allowance(shares.len(), written_bytes(items.iter()));
-    let start_by = now + session.store().config().wait_max + allowance;
+    let start_by = now + session.store().config().wait_max + allowance(shares.len(), &items);
     let reserved_bytes: usize = shares.iter().map(|(share, _)| share.reserved_bytes()).sum();
     let mut plan = Plan {
         reply_bytes_max: progress.free_bytes + reserved_bytes,
@@ -79,8 +88,20 @@ pub(super) async fn commit(
     } else {
         patience::commit_required(plan).await?
     };
+    if let Verdict::Committed { answers, .. } = &verdict {
+        patience::record_growth(session, &items, answers);
+    }
+    record(session, shares, progress, verdict)
+}
+
+/// Gives the shares of a committed transaction their answers.
+pub(super) fn record(
+    session: &Session,
+    shares: &mut [Pending<'_>],
+    progress: &mut Progress,
+    verdict: Verdict,
+) -> Result<(), Failure> {
     let Verdict::Committed { answers, has_written } = verdict else { return Err(unexpected_reply().into()) };
-    patience::record_growth(session, &items, &answers);
     let mut answers = answers.into_iter();
     for (share, place) in shares {
         let own = Vec::from_iter(answers.by_ref().take(share.items.len()));

@@ -1,8 +1,12 @@
 //! Runs the [phases](WritePhase) of a block one after another, and decides what a failure withholds.
 //!
 //! Invariant (I-333): a block that [may move data](may_move_data) first writes only absent keys, and commits
-//! all its other writes as its [`final_transaction`]. Only if those exceed a transaction, or are a bulk load,
-//! do they run per key, under a [`pledge`](super::pledge).
+//! all its other writes as its [`final_transaction`], or as a [`series`] if they have too many keys. Only
+//! if their stored values exceed a transaction, or they are a bulk load, do they run per key, under a
+//! [`pledge`](super::pledge).
+//!
+//! Invariant (I-410): two keys that each [push and destroy](WritePhase::pushes_and_destroys) never run per
+//! key.
 //!
 //! Invariant (I-333): the refusal of a write withholds all later phases. Under a pledge, the keys that only
 //! gain data run nevertheless, and a refused removal withholds nothing.
@@ -10,7 +14,9 @@
 use super::concurrent::Terms;
 use super::final_transaction;
 use super::progress::{FailureKind, Progress};
+use super::series::{self, Series};
 use super::{Answers, Pending, Share, Shares};
+use crate::redis::session::Session;
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
 use crate::redis::transaction::write_order::{WriteOrder, WritePhase, may_move_data};
@@ -102,7 +108,7 @@ impl<'a> Phases<'a> {
         // A resent block would find these keys stored, and so take even longer.
         self.deadline.outlive_client();
         let only_loads = shares.iter().all(|share| share.key_items().only_loads());
-        let may_stop_early = only_loads || final_transaction::may_fit(session, shares.iter());
+        let may_stop_early = only_loads || final_transaction::may_lock(session, shares.iter());
         let terms = Terms::IfAbsent { stored_max: if may_stop_early { STORED_KEYS_MAX } else { usize::MAX } };
         // The condition takes the place of one command in the key's request.
         let commands_max = session.service.limits.request_commands_max;
@@ -123,6 +129,9 @@ impl<'a> Phases<'a> {
     async fn protect(&mut self) -> ControlFlow<()> {
         if !self.is_bulk_load {
             self.try_final_transaction().await?;
+        }
+        if !self.is_bulk_load && !self.is_pledged {
+            self.try_series().await?;
         }
         if self.is_pledged {
             return ControlFlow::Continue(());
@@ -155,6 +164,50 @@ impl<'a> Phases<'a> {
             self.withhold_removals(failure);
         } else {
             return self.fail(failure);
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Breaks if the block has ended. Otherwise at most one remaining key both pushes and destroys.
+    async fn try_series(&mut self) -> ControlFlow<()> {
+        let session = self.shares.session;
+        let all = self.shares.shares.iter().zip(&mut self.answers).zip(&self.phases);
+        let mut due = Vec::from_iter(all.filter(|((_, place), _)| place.is_none()));
+        let is_rewrite =
+            |share: &Share, phase: WritePhase| share.key.is_some() && phase.pushes_and_destroys();
+        let must_lock = due.iter().filter(|((share, _), phase)| is_rewrite(share, **phase)).count() > 1;
+        // Under their locks the removals can come last, so that a failure between two commits loses no job.
+        due.sort_by_key(|(_, phase)| (phase.only_removes(), **phase));
+        let mut due = Vec::from_iter(due.into_iter().map(|(pending, _)| pending));
+        let shares = Vec::from_iter(due.iter().map(|(share, _)| *share));
+        let has_many_keys = series::fitting(session, &shares) < shares.len();
+        if !(must_lock || (has_many_keys && final_transaction::may_lock(session, shares.iter().copied()))) {
+            return ControlFlow::Continue(());
+        }
+        let locked = Series::lock(session, &shares, self.progress.free_bytes, must_lock).await;
+        session.has_patient_block.set(false);
+        self.deadline.extend();
+        match locked {
+            Err(failure) if !must_lock && failure.exceeds_transaction() => ControlFlow::Continue(()),
+            Err(failure) => self.fail(failure),
+            Ok(series) => match commit_series(session, series, &mut due, self.progress).await {
+                Ok(()) => ControlFlow::Break(()),
+                Err(failure) => self.continue_after_series(failure),
+            },
+        }
+    }
+
+    /// Pledges the additions of a series that has lost its locks. Breaks if the block has ended.
+    fn continue_after_series(&mut self, failure: SeriesFailure) -> ControlFlow<()> {
+        let SeriesFailure { failure, has_committed } = failure;
+        if !has_committed || failure.is_unknown() {
+            return self.fail(failure);
+        }
+        self.is_pledged = true;
+        // Workers may have seen a push, and have written these keys since.
+        let destroys = |phase: WritePhase| phase.only_removes() || phase.pushes_and_destroys();
+        for (_, place) in pending(self.shares, &self.phases, &mut self.answers, destroys) {
+            *place = Some(Err(self.progress.record_failure(failure.clone(), FailureKind::Refusal)));
         }
         ControlFlow::Continue(())
     }
@@ -242,6 +295,33 @@ impl<'a> Phases<'a> {
         let results = self.shares.shares.iter().zip(&self.answers);
         results.filter(|(share, _)| matters(share)).find_map(|(_, answers)| answers.as_ref()?.as_ref().err())
     }
+}
+
+/// The failure of one commit of a series.
+struct SeriesFailure {
+    failure: Failure,
+    /// Whether an earlier one has succeeded.
+    has_committed: bool,
+}
+
+/// Commits the transactions in order, and gives their shares the answers. A failure cancels the others.
+async fn commit_series(
+    session: &Session,
+    mut series: Series<'_>,
+    mut due: &mut [Pending<'_>],
+    progress: &mut Progress,
+) -> Result<(), SeriesFailure> {
+    session.client.set_pledged(true);
+    let mut has_committed = false;
+    while let Some((length, result)) = series.commit_next().await {
+        let (committed, rest) = due.split_at_mut(length);
+        result
+            .and_then(|verdict| final_transaction::record(session, committed, progress, verdict))
+            .map_err(|failure| SeriesFailure { failure, has_committed })?;
+        has_committed = true;
+        due = rest;
+    }
+    Ok(())
 }
 
 /// Like [`Phases::pending`], but borrows only these fields.

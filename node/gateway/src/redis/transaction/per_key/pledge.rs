@@ -1,7 +1,8 @@
 //! The additions that a block must complete once it has removed or overwritten data per key.
 //!
-//! A block that may move data is *pledged* if its final transaction would be too large, or if it is a bulk
-//! load of stored keys. It may then destroy the only stored copy of data that its remaining keys add.
+//! A block that may move data is *pledged* if its stored values exceed a transaction, if its series has lost
+//! its locks halfway, or if it is a bulk load of stored keys. It may then destroy the only stored copy of
+//! data that its remaining keys add.
 //!
 //! Invariant (I-360): a pledge starts only after the block's pushes have passed their [`check`]. From then
 //! on, no outage, full disk or full queue ends an addition while its client is known to be connected. A

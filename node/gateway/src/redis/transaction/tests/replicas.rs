@@ -30,6 +30,8 @@ pub(super) struct Replicas {
     pub(super) looks_locked: bool,
     /// Whether they report it as that of a large transaction.
     pub(super) has_long_lock: bool,
+    /// Whether the next request may meet a lock.
+    pub(super) may_block: bool,
 }
 
 /// The coordinator's reply to a request that has run.
@@ -48,6 +50,7 @@ impl Replicas {
             counter: 0,
             looks_locked: false,
             has_long_lock: false,
+            may_block: false,
         }
     }
 
@@ -193,7 +196,7 @@ impl Replicas {
             Verdict::Replied(replies) => Some(replies),
             Verdict::Withheld => None,
             // A block's pushes may overtake the release of its failed transaction, and are then sent again.
-            Verdict::Blocked if requests[0].keeping().is_some() => None,
+            Verdict::Blocked if self.may_block || requests[0].keeping().is_some() => None,
             // In particular, no transaction may leave a key locked.
             verdict => panic!("{key:?}: {verdict:?}"),
         }

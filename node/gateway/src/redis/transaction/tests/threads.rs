@@ -31,6 +31,10 @@ pub(super) enum Fault {
     Limit(Rejection),
     /// It is applied, and gets no reply.
     LostReply,
+    /// It is refused as long as its key is locked.
+    Contention,
+    /// Its transaction has been aborted.
+    LostLock,
 }
 
 /// Like [`run`], with replicas that fail the requests for which `fault` says so.
@@ -60,8 +64,15 @@ pub(super) fn run_with_final_keys(
     let config = Config { requests_max: 64, ..fake::config() };
     let coordinator = move |request: &ClientRequest| {
         let ClientRequest::Execute(execute) = request else { return replicas.answer(request) };
-        match fault(execute) {
-            None => replicas.answer(request),
+        let fault = fault(execute);
+        replicas.may_block = matches!(fault, Some(Fault::Contention));
+        match fault {
+            Some(Fault::LostLock) => {
+                let mut replies = vec![Reply::Skipped; execute.request.commands.len()];
+                replies[0] = Reply::Aborted;
+                executed(replies)
+            }
+            None | Some(Fault::Contention) => replicas.answer(request),
             Some(Fault::Refusal(failure)) => fake::reply(Outcome::Failed(failure)),
             Some(Fault::Limit(why)) => {
                 let mut replies = vec![Reply::Skipped; execute.request.commands.len()];

@@ -5,6 +5,7 @@ mod final_transaction;
 mod full_size;
 mod pledges;
 mod rounds;
+mod series;
 mod workers;
 
 use super::threads::{Fault, run, run_with_faults};
@@ -305,20 +306,20 @@ fn rewrites_of_source() -> [(&'static str, Vec<Request>, &'static str); 3] {
 #[test]
 fn source_that_may_also_gain_data_keeps_its_job_if_a_push_is_refused() {
     let zadd = format!("ZADD sorted 1 {}", "x".repeat(7 << 20));
-    for (has_room, last) in [(false, "HSET c state queued"), (true, &zadd)] {
+    for (is_allowed, last) in [(false, "HSET c state queued"), (true, &zadd)] {
         for (store, rewrite, has_job) in rewrites_of_source() {
             let fault = move |execute: &ExecuteRequest| {
-                // Not even a move finds room.
+                // A move would outwait a full disk.
                 let is_push = execute.request.commands.iter().any(Command::stores_data);
-                let is_refused = !has_room && execute.key.as_bytes() == "list" && is_push;
-                is_refused.then_some(Fault::Refusal(Failure::DiskFull))
+                let is_refused = !is_allowed && execute.key.as_bytes() == "list" && is_push;
+                is_refused.then_some(Fault::Refusal(Failure::NotAllowed))
             };
             run_with_faults(fault, async |[mut client, ..], _| {
                 // Virtual time would jump to the next timeout whenever a script runs on its thread.
                 tokio::time::resume();
                 client.run(store).await;
                 client.exec(large_block(request(last)).into_iter().chain(rewrite)).await;
-                assert_eq!(client.run(has_job).await, Frame::Integer(1), "{store}, {has_room}");
+                assert_eq!(client.run(has_job).await, Frame::Integer(1), "{store}, {is_allowed}");
             });
         }
     }

@@ -37,7 +37,7 @@ async fn large_removals(client: &mut Client<'_>) -> Vec<Request> {
 
 #[test]
 fn removal_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_value() {
-    let read_and_push = "local all = {} for i = 1, 4 do all[i] = redis.call('LRANGE', KEYS[1], 0, -1) end \
+    let read_and_push = "local all = {} for i = 1, 5 do all[i] = redis.call('LRANGE', KEYS[1], 0, -1) end \
                          redis.call('RPUSH', KEYS[1], 'a') return all";
     let additions = [
         (2, vec![request("LRANGE list 0 -1"), request("RPUSH list a")]),
@@ -158,7 +158,7 @@ fn reads_that_fill_the_reply_withhold_the_overwrites() {
     run(async |[mut client, ..], _| {
         client.run("SET slot job").await;
         let mut block = Vec::new();
-        for number in 0..7 {
+        for number in 0..9 {
             client.run(&format!("SETRANGE large{number} 9999999 x")).await;
             block.push(request(&format!("GET large{number}")));
         }

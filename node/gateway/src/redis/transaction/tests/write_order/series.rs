@@ -1,0 +1,177 @@
+//! A block that exceeds one final transaction locks all its keys before it commits any.
+
+use super::super::threads::{Fault, block, run, run_with_faults, run_with_final_keys};
+use super::super::{Client, Request, eval, is_error, request};
+use super::{PADDING_KEY_BYTES, is_write};
+use anser_model::types::operation::TransactionCommand;
+use anser_proto::client::Failure;
+use anser_proto::consensus::limits::KeyLimits;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_resp::Frame;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Pushes that put `first` and `second` into different transactions. Each queue is emptied before.
+fn replacements() -> Vec<Request> {
+    let item = "x".repeat(9 << 20);
+    let replace = |key| [format!("DEL {key}"), format!("RPUSH {key} job {item}")];
+    ["first", "second"].into_iter().flat_map(replace).map(|line| request(&line)).collect()
+}
+
+fn is_commit(execute: &ExecuteRequest) -> bool {
+    matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }))
+}
+
+fn has_succeeded(reply: &Frame) -> bool {
+    matches!(reply, Frame::Array(all) if !all.iter().any(Frame::is_error))
+}
+
+async fn lengths(client: &mut Client<'_>) -> [Frame; 2] {
+    [client.run("LLEN first").await, client.run("LLEN second").await]
+}
+
+#[test]
+fn no_queue_erases_what_the_worker_of_another_one_writes() {
+    let item = "x".repeat(9 << 20);
+    let cases = [
+        (["DEL second", "RPUSH second a"], "RPUSH second result", "LLEN second", 2),
+        (["LPUSH second a", "LTRIM second 0 0"], "RPUSH second result", "LLEN second", 2),
+        (["XADD second MAXLEN 1 * a 1", "PING"], "XADD second * result 1", "XLEN second", 2),
+    ];
+    for (rewrite, write, count, expected) in cases {
+        let contend = |_: &ExecuteRequest| Some(Fault::Contention);
+        run_with_faults(contend, async |[mut producer, mut worker, ..], blocked| {
+            block(&mut worker, "BLPOP first 0", blocked).await;
+            producer.fake.delay.set(Duration::from_millis(10));
+            let mut commands = vec![request("DEL first"), request("RPUSH first job")];
+            // These would run alone, one after another, between the two queues.
+            for key in ["one", "two", "three"] {
+                commands.push(request(&format!("DEL {key}")));
+                commands.push(request(&format!("RPUSH {key} {item}")));
+            }
+            commands.extend(rewrite.map(request));
+            let work = async {
+                worker.read().await;
+                worker.run(write).await
+            };
+            let (reply, written) = tokio::join!(producer.exec(commands), work);
+            assert!(has_succeeded(&reply) && !written.is_error(), "{rewrite:?}: {written:?}");
+            assert_eq!(worker.run(count).await, Frame::Integer(expected), "{rewrite:?}");
+        });
+    }
+}
+
+#[test]
+fn refusal_of_the_last_transaction_discards_the_first() {
+    let fault = |execute: &ExecuteRequest| {
+        let is_push = execute.key.as_bytes() == "second" && execute.request.adds_data();
+        is_push.then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("RPUSH first old").await;
+        assert!(is_error(&client.exec(replacements()).await, "OOM"));
+        assert_eq!(lengths(&mut client).await, [1, 0].map(Frame::Integer));
+    });
+}
+
+#[test]
+fn transaction_that_fails_after_the_first_commit_removes_nothing_and_the_pushes_follow() {
+    let mut commits = 0;
+    let fault = move |execute: &ExecuteRequest| {
+        commits += usize::from(is_commit(execute));
+        (is_commit(execute) && commits == 2).then_some(Fault::LostLock)
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("RPUSH second old").await;
+        client.run("SET source job").await;
+        let commands = replacements().into_iter().chain(["DEL source", "RPUSH list job"].map(request));
+        let Frame::Array(replies) = client.exec(commands).await else { panic!("it has no single replies") };
+        let errors = Vec::from_iter(replies.iter().map(Frame::is_error));
+        assert_eq!(errors, [false, false, true, true, true, false]);
+        assert_eq!(lengths(&mut client).await, [2, 1].map(Frame::Integer));
+        assert_eq!(client.run("EXISTS source list").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn transaction_that_has_lost_its_locks_takes_them_again_before_any_commit() {
+    let mut locks = 0;
+    let mut has_failed = false;
+    let fault = move |execute: &ExecuteRequest| {
+        assert!(!is_commit(execute) || locks == 2, "a commit precedes the restart");
+        let Some(TransactionCommand::Stage { is_first, .. }) = execute.request.transaction() else {
+            return None;
+        };
+        if execute.key.as_bytes() != "second" {
+            return None;
+        }
+        let is_check = !is_first && !execute.request.adds_data();
+        locks += usize::from(*is_first);
+        (is_check && !std::mem::replace(&mut has_failed, true)).then_some(Fault::LostLock)
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        assert!(has_succeeded(&client.exec(replacements()).await));
+        assert_eq!(lengths(&mut client).await, [2, 2].map(Frame::Integer));
+    });
+}
+
+#[test]
+fn transactions_of_a_series_have_one_priority() {
+    let mut priority = None;
+    let fault = move |execute: &ExecuteRequest| {
+        if let Some(TransactionCommand::Stage { claim, .. }) = execute.request.transaction() {
+            assert_eq!(*priority.get_or_insert(claim.age.began), claim.age.began);
+        }
+        None
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.fake.delay.set(Duration::from_millis(10));
+        assert!(has_succeeded(&client.exec(replacements()).await));
+    });
+}
+
+#[test]
+fn stored_values_divide_a_series() {
+    run(async |[mut client, ..], _| {
+        // Virtual time would jump to the next timeout whenever a script runs on its thread.
+        tokio::time::resume();
+        let mut commands = Vec::new();
+        for key in 0..7 {
+            client.run(&format!("SETRANGE {key} 9999999 x")).await;
+            commands.push(request(&format!("DEL {key}")));
+        }
+        let source = "return redis.call('RPUSH', KEYS[1], 'a')";
+        commands.extend(["1 first", "1 second"].map(|keys| eval(source, keys)));
+        commands.extend(super::padding());
+        assert!(has_succeeded(&client.exec(commands).await));
+        assert_eq!(client.run("EXISTS 0 6 first second").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn move_of_more_keys_than_a_transaction_has_loses_no_job_if_it_is_cut() {
+    let jobs = KeyLimits::SCRIPT.bytes_max / PADDING_KEY_BYTES + 1;
+    let is_cut = Rc::new(Cell::new(false));
+    let seen = is_cut.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        // The other nodes would release the locks.
+        let is_release = matches!(execute.request.transaction(), Some(TransactionCommand::Release { .. }));
+        let is_refused = seen.get() && is_write(execute) && !is_release;
+        seen.update(|is_cut| is_cut || is_commit(execute));
+        is_refused.then_some(Fault::Refusal(Failure::NotAllowed))
+    };
+    run_with_final_keys(KeyLimits::USED, fault, async |[mut client, ..], _| {
+        let keys = Vec::from_iter((0..jobs).map(|job| format!("{job:0PADDING_KEY_BYTES$}")));
+        client.run(&format!("MSET {} job", keys.join(" job "))).await;
+        client
+            .exec(
+                [format!("DEL {}", keys.join(" ")), "RPUSH list jobs".to_owned()].map(|line| request(&line)),
+            )
+            .await;
+        sleep(Duration::from_secs(10)).await;
+        assert!(is_cut.get());
+        assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
+    });
+}
