@@ -12,7 +12,7 @@ import bullmq
 
 import backlogs
 import harness
-from backlogs import JOBS, RUNNING, client
+from backlogs import JOBS, client
 
 QUEUE = "backlog"
 OPTIONS = {"connection": harness.url(0)}
@@ -63,7 +63,7 @@ def promote_due_jobs(queue: bullmq.Queue) -> None:
 
 
 def recover_stalled_jobs(queue: bullmq.Queue) -> None:
-    client.lpush(key("active"), *client.rpop(key("wait"), RUNNING))
+    client.lpush(key("active"), *client.rpop(key("wait"), JOBS))
 
     def check_twice() -> None:
         """The first check only marks the active jobs."""
@@ -71,7 +71,7 @@ def recover_stalled_jobs(queue: bullmq.Queue) -> None:
             client.delete(key("stalled-check"))
             harness.resolve(queue.backend.moveStalledJobsToWait(1, 1000))
 
-    backlogs.step("stalled jobs", check_twice, lambda: client.llen(key("wait")) == JOBS, RUNNING)
+    backlogs.step("stalled jobs", check_twice, lambda: client.llen(key("wait")) == JOBS)
 
 
 async def work(_job: bullmq.Job, _token: str) -> None:

@@ -9,7 +9,7 @@ from celery.app.task import Context
 
 import backlogs
 import harness
-from backlogs import JOBS, RUNNING, client
+from backlogs import JOBS, client
 
 app = Celery("backlog", broker=harness.url(0), backend=harness.url(0))
 QUEUE = "celery"
@@ -28,10 +28,7 @@ def restore(message: str) -> None:
     with app.connection_for_write() as connection:
         qos = connection.default_channel.qos
         backlogs.step(
-            f"restore from {JOBS} unacknowledged jobs",
-            lambda: qos.restore_visible(num=RUNNING),
-            lambda: client.llen(QUEUE) == RUNNING,
-            RUNNING,
+            "unacknowledged jobs", lambda: qos.restore_visible(num=JOBS), lambda: client.llen(QUEUE) == JOBS
         )
 
 
@@ -52,7 +49,5 @@ def check() -> None:
     work.delay(0)
     message = client.lpop(QUEUE)
     restore(message)
-    for chunk in backlogs.chunks([message] * (JOBS - RUNNING)):
-        client.lpush(QUEUE, *chunk)
     backlogs.step("purge", app.control.purge, lambda: not client.exists(QUEUE))
     finish_chord()

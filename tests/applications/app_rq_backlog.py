@@ -14,11 +14,13 @@ from rq.scheduler import RQScheduler
 
 import backlogs
 import harness
-from backlogs import JOBS, RUNNING, client
+from backlogs import JOBS, client
 
 queue = rq.Queue(connection=redis.from_url(harness.url(0)))
 IDS = [f"job-{number}" for number in range(JOBS)]
 LONG_AGO = 1
+# The block that fails them has eight commands for each, and may have 100,000. A worker abandons only one job.
+ABANDONED = IDS[: JOBS // 2]
 
 
 def enqueue() -> None:
@@ -49,14 +51,15 @@ def clean() -> None:
         "expired jobs", lambda: clean_registries(queue), lambda: not client.exists(finished, failed)
     )
 
-    abandoned = IDS[:RUNNING]
-    with client.pipeline(transaction=False) as pipeline:
-        for job in abandoned:
-            pipeline.hset(rq.job.Job.key_for(job), "status", "started")
-        pipeline.execute()
-    backlogs.fill_sorted_set(queue.started_job_registry.key, (f"{job}:run" for job in abandoned), LONG_AGO)
+    for chunk in backlogs.chunks(ABANDONED):
+        with client.pipeline(transaction=False) as pipeline:
+            for job in chunk:
+                pipeline.hset(rq.job.Job.key_for(job), "status", "started")
+            pipeline.execute()
+    backlogs.fill_sorted_set(queue.started_job_registry.key, (f"{job}:run" for job in ABANDONED), LONG_AGO)
+    count = len(ABANDONED)
     backlogs.step(
-        "abandoned jobs", lambda: clean_registries(queue), lambda: client.zcard(failed) == RUNNING, RUNNING
+        "abandoned jobs", lambda: clean_registries(queue), lambda: client.zcard(failed) == count, count
     )
 
 

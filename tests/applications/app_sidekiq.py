@@ -21,9 +21,13 @@ end
 """
 
 
-def ruby(text, within_s=harness.WITHIN_S):
-    with harness.program("ruby", "-r./job", "-rsidekiq/api", "-e", text, node=0) as process:
-        assert process.wait(within_s) == 0
+def running_ruby(text):
+    return harness.program("ruby", "-r./job", "-rsidekiq/api", "-e", text, node=0)
+
+
+def ruby(text):
+    with running_ruby(text) as process:
+        assert process.wait(harness.WITHIN_S) == 0
 
 
 def enqueue(jobs):

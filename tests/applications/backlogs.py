@@ -18,8 +18,6 @@ import queues
 T = TypeVar("T")
 
 JOBS = math.ceil(20_000 * queues.SCALE)
-# The number of workers bounds that of running jobs, and so of stalled ones.
-RUNNING = math.ceil(JOBS / 20)
 # The jobs of one command or block that prepares a backlog.
 CHUNK_JOBS = 500
 WITHIN_S = 180
