@@ -1,6 +1,8 @@
 """Cases with keyspaces that have no feed."""
 
 import json
+import signal
+import time
 
 from servers import wait_for
 
@@ -9,6 +11,11 @@ from rig import LINEARIZABLE, MODES, USAGE, Repository, Rig, assert_refused, bef
 
 # Enough for a copy that spans several rounds.
 LARGE_KEYS = 60_000
+# A list of many pieces.
+LIST_COMMANDS = 150
+LIST_ITEM_BYTES = 256 << 10
+# A throttled writer runs for the first time, and is then stopped for the second.
+THROTTLE_S = (0.01, 0.4)
 
 
 def create_feedless(rig: Rig, options: str = "") -> str:
@@ -98,3 +105,38 @@ def lost_feed(rig: Rig) -> None:
     with both.writer("--follow --every 1s --keep-for 2s"):
         wait_for("there is a new copy", lambda: "late" in copied.restore()[1])
     followed.assert_current()
+
+
+def long_collection(rig: Rig) -> None:
+    """The copy of one large collection holds up no round, and outlasts --keep-for in its generation."""
+    copied = create_feedless(rig, LINEARIZABLE)
+    followed = rig.create_keyspace()
+    connection = rig.connect(copied)
+    for item in random_values(LIST_COMMANDS, LIST_ITEM_BYTES).values():
+        assert not connection.call("RPUSH", "list", item).is_error
+    for options in ("", "--follow --every 1s --keep-for 1s"):
+        store = rig.in_directory()
+        both = Repository(rig, store, f"{followed},{copied}")
+        rounds: set[int] = set()
+        with both.writer(options) as writer:
+
+            def has_rounds_during_the_copy(both: Repository = both, rounds: set[int] = rounds) -> bool:
+                writer.send_signal(signal.SIGCONT)
+                time.sleep(THROTTLE_S[0] if rounds else THROTTLE_S[1] / 10)
+                writer.send_signal(signal.SIGSTOP)
+                rig.load(followed, {"time": str(now_ms())})
+                time.sleep(THROTTLE_S[1])
+                for listed in map(json.loads, both.inspect("--list").stdout.splitlines()):
+                    assert listed["generation"] == 1, "a generation has started during the copy"
+                    assert listed["keyspaces"][0]["to"] is None, "the copy has held up the rounds"
+                    rounds.update([listed["to_ms"]] if listed["to_ms"] else [])
+                return len(rounds) >= 2
+
+            wait_for("there are rounds during the copy", has_rounds_during_the_copy)
+            writer.send_signal(signal.SIGCONT)
+            if options:
+                wait_for("the copy has ended", lambda: "only once per generation" in rig.log.read_text())
+                wait_for("it is a point", lambda: "starting generation 2" in rig.log.read_text())
+            else:
+                assert writer.wait() == 0
+        Repository(rig, store, copied).assert_current()

@@ -43,6 +43,7 @@ CASES = {
         copies.beside_feeds,
         copies.copied_parts,
         copies.lost_feed,
+        copies.long_collection,
         undo.deploy,
         undo.drop,
         undo.interrupted_drop,

@@ -16,6 +16,7 @@ pub mod search;
 mod store;
 #[cfg(test)]
 mod tests;
+mod timeline;
 
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
@@ -32,6 +33,7 @@ pub use progress::{
 use std::collections::BTreeMap;
 use std::time::Duration;
 use store::Store;
+pub use timeline::{MachineTime, Timeline};
 
 /// A segment ends with the first key or piece that takes its body to this size.
 pub const SEGMENT_BYTES: usize = 16 << 20;

@@ -7,6 +7,7 @@
 use super::defect::Defect;
 use super::progress::{Gap, OmittedKeyspaces, Progress, RepositoryScope, SiteChange};
 use anser_model::KeyspaceId;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 const VERSION: u8 = 1;
@@ -42,7 +43,7 @@ pub(super) fn append(progress: &Progress, encoded: Vec<u8>) -> postcard::Result<
         gaps: progress.gaps.clone(),
         keyspaces: keyspaces.collect(),
     };
-    postcard::to_extend(&(annex, progress.lineage), encoded)
+    postcard::to_extend(&(annex, progress.lineage, progress.timeline), encoded)
 }
 
 /// Completes `progress` from the bytes that follow its preamble.
@@ -56,10 +57,9 @@ pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect>
         Some(&version) => return Err(Defect::Version(version)),
     }
     let (annex, rest) = postcard::take_from_bytes::<Annex>(bytes).map_err(|_| Defect::Corrupt)?;
-    // The lineage is a part of its own, which a segment may lack.
-    if !rest.is_empty() {
-        progress.lineage = postcard::from_bytes(rest).map_err(|_| Defect::Corrupt)?;
-    }
+    let (lineage, rest) = take_part(rest)?;
+    progress.lineage = lineage;
+    progress.timeline = take_part(rest)?.0;
     if annex.keyspaces.len() != progress.keyspaces.len() {
         return Err(Defect::Corrupt);
     }
@@ -72,6 +72,14 @@ pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect>
         known.site_change = annexed.site_change;
     }
     Ok(())
+}
+
+/// Decodes a part after the annex, which a segment may lack.
+fn take_part<T: DeserializeOwned>(bytes: &[u8]) -> Result<(Option<T>, &[u8]), Defect> {
+    if bytes.is_empty() {
+        return Ok((None, bytes));
+    }
+    postcard::take_from_bytes(bytes).map_err(|_| Defect::Corrupt)
 }
 
 /// A writer of release 0.6.0 drops the annex, but keeps the keyspaces. Only a copy leaves a round without a

@@ -63,6 +63,10 @@ pub(crate) struct RepositoryArgs {
     /// Use a server without conditional puts, where a second writer would overwrite segments
     #[arg(long, conflicts_with_all = ["list", "verify"])]
     single_writer: bool,
+    /// If this generation is the newest, and a wrong clock has dated it in the future, start another at the
+    /// present time
+    #[arg(long, value_name = "GENERATION", conflicts_with_all = ["list", "verify"])]
+    misdated: Option<u64>,
     /// With --follow, serve the times of the newest points to Prometheus, at /metrics
     #[arg(long, value_name = "IP:PORT", requires = "follow", conflicts_with_all = ["list", "verify"])]
     metrics_listen: Option<SocketAddr>,

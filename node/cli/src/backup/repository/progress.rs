@@ -3,6 +3,7 @@
 //! postcard is positional, so the encoded fields never change. The skipped ones are in the
 //! [annex](super::annex).
 
+use super::Timeline;
 use anser_client::feed::FeedCursor;
 use anser_model::KeyspaceId;
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,9 @@ pub struct Progress {
     /// `None` in the first generation, and in one that release 0.6.0 has written to.
     #[serde(skip)]
     pub lineage: Option<Lineage>,
+    /// As of the segment's time. `None` in a segment of release 0.6.0.
+    #[serde(skip)]
+    pub timeline: Option<Timeline>,
 }
 
 /// What a generation records so that the loss of an older one shows.
@@ -63,6 +67,15 @@ pub struct Lineage {
     pub last_ms: u64,
     /// The shortest `--keep-for` of its own writers.
     pub keep_for_ms: Option<u64>,
+    /// When the newest access rules of the earlier generations were saved.
+    pub access: Option<AccessDate>,
+}
+
+/// When access rules were saved. The epoch orders them across a correction of the repository's dates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct AccessDate {
+    pub epoch: u32,
+    pub time_ms: u64,
 }
 
 /// Which of the selected keyspaces a repository holds. Its first writer decides that.
@@ -193,6 +206,11 @@ impl KeyspaceProgress {
 }
 
 impl Progress {
+    /// How often the repository's dates had been set back.
+    pub fn epoch(&self) -> u32 {
+        self.timeline.map_or(0, |timeline| timeline.epoch)
+    }
+
     /// The keyspaces that have a point.
     pub fn saved_ids(&self) -> Vec<KeyspaceId> {
         self.keyspaces.iter().filter(|known| known.round.is_some()).map(|known| known.id).collect()
@@ -246,6 +264,21 @@ impl Progress {
     pub fn early_round(&self, known: &KeyspaceProgress) -> Option<Point> {
         let end_ms = self.complete_ms.unwrap_or(self.newest_round?.ended_ms);
         known.round.filter(|point| point.ended_ms <= end_ms)
+    }
+
+    /// When the generation's newest access rules were saved.
+    pub fn own_access_date(&self) -> Option<AccessDate> {
+        self.access.map(|access| AccessDate { epoch: self.epoch(), time_ms: access.time_ms })
+    }
+
+    /// When the newest access rules of this generation and of the earlier ones were saved.
+    pub fn access_date(&self) -> Option<AccessDate> {
+        let own = self.own_access_date();
+        // The predecessor of a complete generation gets no more segments.
+        if own.zip(self.complete_ms).is_some_and(|(own, complete_ms)| complete_ms <= own.time_ms) {
+            return own;
+        }
+        own.max(self.lineage.and_then(|lineage| lineage.access))
     }
 
     /// The newest point of a kind.

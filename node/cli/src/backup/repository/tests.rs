@@ -105,7 +105,7 @@ fn with_annex(annex: &[u8]) -> Result<Preamble, Defect> {
 
 #[tokio::test]
 async fn annex_has_its_golden_bytes() {
-    let annex = [golden("annex"), golden("lineage")].concat();
+    let annex = [golden("annex"), golden("lineage"), golden("timeline")].concat();
     let mut preamble = Preamble { is_encrypted: false, ..with_annex(&annex).unwrap() };
     let mut expected = with_annex(&[]).unwrap().progress;
     let name = anser_model::KeyspaceName::default();
@@ -113,7 +113,16 @@ async fn annex_has_its_golden_bytes() {
     expected.omitted = OmittedKeyspaces::seal(&[(KeyspaceId(34), name.clone())], &[]).await.unwrap();
     expected.existing = vec![KeyspaceId(38)];
     expected.gaps = vec![Gap { from_ms: 35, to_ms: 36 }];
-    expected.lineage = Some(Lineage { generation: 39, last_segment: 40, last_ms: 41, keep_for_ms: Some(42) });
+    expected.lineage = Some(Lineage {
+        generation: 39,
+        last_segment: 40,
+        last_ms: 41,
+        keep_for_ms: Some(42),
+        access: Some(progress::AccessDate { epoch: 50, time_ms: 51 }),
+    });
+    let reading = MachineTime { boot: 47, uptime_ms: 48, wall_ms: 49 };
+    expected.timeline =
+        Some(Timeline { epoch: 43, confirmed_ms: 44, steps_ms: 45, longest_step_ms: 46, reading });
     expected.keyspaces[0].is_copied = true;
     expected.keyspaces[0].site_change = Some(SiteChange { from: Some("dc".to_owned()), before_ms: 37 });
     assert_eq!(preamble.progress, expected);
@@ -137,11 +146,12 @@ fn copy_outlasts_a_writer_that_drops_the_annex() {
 
 #[test]
 fn annex_can_be_extended_but_not_truncated() {
-    let annex = [golden("annex"), golden("lineage")].concat();
+    let annex = [golden("annex"), golden("lineage"), golden("timeline")].concat();
     assert_eq!(with_annex(&golden("annex")).unwrap().progress.lineage, None);
     assert_eq!(with_annex(&[&annex, b"later".as_slice()].concat()).unwrap().progress.gaps.len(), 1);
     assert_eq!(with_annex(&[2]), Err(Defect::Version(2)));
-    for end in (1..annex.len()).filter(|end| *end != golden("annex").len()) {
+    let part_ends = [golden("annex").len(), annex.len() - golden("timeline").len()];
+    for end in (1..annex.len()).filter(|end| !part_ends.contains(end)) {
         assert_eq!(with_annex(&annex[..end]), Err(Defect::Corrupt), "{end}");
     }
 }

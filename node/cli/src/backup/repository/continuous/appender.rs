@@ -361,6 +361,7 @@ impl Appender {
         if self.has_access {
             self.progress.access = Some(SavedAccess { segment: self.stored.number + 1, time_ms });
         }
+        self.progress.timeline = Some(self.clock.timeline());
         let mut progress = self.progress.clone();
         for text in progress.keyspaces.iter_mut().filter_map(|known| known.cursor.as_mut()) {
             if let Ok(cursor) = text.parse::<FeedCursor>() {
@@ -402,6 +403,7 @@ impl Appender {
             self.unreported =
                 Some(StoredPoint { kind, generation, point, changes: self.changes, bytes: self.bytes });
         }
+        self.clock.note_stored(generation);
         self.stored = preamble.clone();
         self.closed = None;
         Ok(())

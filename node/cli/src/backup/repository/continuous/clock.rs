@@ -2,22 +2,59 @@
 //!
 //! Invariant (I-385): it yields a time only while this machine's clock and the nodes' agree, and while the
 //! repository is not dated ahead of both. Its times never go back, across all generations.
+//! Invariant (I-451): only `--misdated` with the newest generation sets them back, in a new generation and epoch.
 
+use super::generations::Resumption;
+use crate::backup::repository::{MachineTime, Preamble, Timeline};
 use crate::clock::{CLOCK_ERROR_MS_MAX, disagreement, now_ms};
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::Client;
+use indicatif::HumanDuration;
+use rustix::time::{ClockId, clock_gettime};
 use std::cell::Cell;
-use std::time::Instant;
+use std::rc::Rc;
+use std::time::Duration;
+
+const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
+/// A clock that no one sets. On Linux, it also runs while the machine is suspended.
+#[cfg(target_os = "linux")]
+const UPTIME: ClockId = ClockId::Boottime;
+#[cfg(not(target_os = "linux"))]
+const UPTIME: ClockId = ClockId::Monotonic;
+
+/// Reads the clocks of the writer's machine.
+pub(super) type Machine = Rc<dyn Fn() -> MachineTime>;
 
 /// The clock of one writer, which its generations share.
-#[derive(Debug)]
 pub(super) struct WriterClock {
-    /// The nodes' time at `sampled_at`. It advances with the monotonic clock, which no one sets.
+    machine: Machine,
+    keep_for_ms: u64,
+    /// The nodes' time, and the uptime at which it was sampled.
     nodes_ms: Cell<u64>,
-    sampled_at: Cell<Instant>,
+    sampled_at_ms: Cell<u64>,
     /// The newest time in the repository, or that was given out for it.
     newest_ms: Cell<u64>,
+    /// The newest generation that has a segment.
+    generation: Cell<u64>,
+    /// As of the last time that was given out.
+    timeline: Cell<Timeline>,
+}
+
+/// The time at which a repository ends.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RepositoryTime {
+    newest_ms: u64,
+    generation: u64,
+    timeline: Option<Timeline>,
+}
+
+/// The time by which generations expire.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PresentTime {
+    /// By the slower clock, so that the faster one expires nothing.
+    pub wall_ms: u64,
+    pub timeline: Timeline,
 }
 
 /// The times that a writer compares.
@@ -26,19 +63,81 @@ struct ClockReadings {
     local_ms: u64,
     nodes_ms: u64,
     newest_ms: u64,
+    generation: u64,
 }
 
-impl WriterClock {
-    pub fn new(nodes_ms: u64, newest_ms: u64) -> WriterClock {
-        WriterClock {
-            nodes_ms: Cell::new(nodes_ms),
-            sampled_at: Cell::new(Instant::now()),
-            newest_ms: Cell::new(newest_ms),
+/// The machine of this process. If its boot is unknown, each process counts as another boot.
+pub(super) fn this_machine() -> Machine {
+    let boot_id = std::fs::read(BOOT_ID_PATH);
+    let boot = boot_id.map_or_else(|_| fastrand::u64(..), |id| xxhash_rust::xxh3::xxh3_64(&id));
+    Rc::new(move || {
+        let uptime = Duration::try_from(clock_gettime(UPTIME)).unwrap_or_default();
+        MachineTime { boot, uptime_ms: millis(uptime), wall_ms: now_ms() }
+    })
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+impl RepositoryTime {
+    /// Takes the last segment of a generation into account.
+    pub fn include(&mut self, last: &Preamble) {
+        self.generation = self.generation.max(last.generation);
+        if last.time_ms >= self.newest_ms {
+            self.newest_ms = last.time_ms;
+            self.timeline = last.progress.timeline;
         }
     }
 
-    /// Asks the nodes for their time, since the monotonic clock stops while this machine is suspended. If
-    /// none answers, the last sample stays.
+    pub fn epoch(&self) -> u32 {
+        self.timeline.map_or(0, |timeline| timeline.epoch)
+    }
+}
+
+impl WriterClock {
+    pub fn new(
+        machine: Machine,
+        nodes_ms: u64,
+        end: RepositoryTime,
+        keep_for: Option<Duration>,
+    ) -> WriterClock {
+        let now = machine();
+        WriterClock {
+            machine,
+            keep_for_ms: keep_for.map_or(0, millis),
+            nodes_ms: Cell::new(nodes_ms),
+            sampled_at_ms: Cell::new(now.uptime_ms),
+            newest_ms: Cell::new(end.newest_ms),
+            generation: Cell::new(end.generation),
+            timeline: Cell::new(end.timeline.unwrap_or(Timeline::start(now))),
+        }
+    }
+
+    /// Applies `--misdated`. It has no effect unless the repository is dated ahead and ends with that
+    /// generation, so a forgotten option cannot accept a later fault.
+    pub fn set_back(&self, misdated: Option<u64>, resumption: &mut Resumption) {
+        let generation = self.generation.get();
+        if misdated != Some(generation) || !self.is_repository_ahead() {
+            return;
+        }
+        output::note(&format!(
+            "generation {generation} is dated ahead, until {}, so a new one starts at the present time; a \
+             restore of a time that both claim needs --generation",
+            output::utc_ms(self.newest_ms.replace(0))
+        ));
+        let timeline = self.timeline.get();
+        self.timeline.set(Timeline { epoch: timeline.epoch.saturating_add(1), ..timeline });
+        resumption.leave_generations();
+    }
+
+    /// Whether the clocks agree, but are behind the repository.
+    fn is_repository_ahead(&self) -> bool {
+        let readings = self.read((self.machine)());
+        disagreement(readings.local_ms, readings.nodes_ms).is_none() && readings.is_repository_ahead()
+    }
+
+    /// Asks the nodes for their time. If none answers, the last sample stays.
     pub async fn sample(&self, client: &Client) {
         if let Some(nodes_ms) = client.sample_cluster_time_ms().await {
             self.set_nodes_ms(nodes_ms);
@@ -47,45 +146,81 @@ impl WriterClock {
 
     pub fn set_nodes_ms(&self, nodes_ms: u64) {
         self.nodes_ms.set(nodes_ms);
-        self.sampled_at.set(Instant::now());
+        self.sampled_at_ms.set((self.machine)().uptime_ms);
+    }
+
+    pub fn note_stored(&self, generation: u64) {
+        self.generation.set(self.generation.get().max(generation));
     }
 
     /// The time for a segment or a point. It is later than all earlier ones.
     pub fn next_ms(&self) -> Result<u64, Failure> {
-        let time_ms = self.read().agreed_ms()?;
+        let now = (self.machine)();
+        let time_ms = self.read(now).agreed_ms()?;
         self.newest_ms.set(time_ms);
+        self.advance(now);
         Ok(time_ms)
     }
 
-    /// The present time by the slower clock, so that the faster one expires nothing.
-    pub fn earliest_ms(&self) -> Result<u64, Failure> {
-        let readings = self.read();
+    pub fn present(&self) -> Result<PresentTime, Failure> {
+        let now = (self.machine)();
+        let readings = self.read(now);
         readings.agreed_ms()?;
-        Ok(readings.local_ms.min(readings.nodes_ms))
+        self.advance(now);
+        Ok(PresentTime { wall_ms: readings.local_ms.min(readings.nodes_ms), timeline: self.timeline() })
     }
 
-    fn read(&self) -> ClockReadings {
-        let elapsed_ms = u64::try_from(self.sampled_at.get().elapsed().as_millis()).unwrap_or(u64::MAX);
+    pub fn timeline(&self) -> Timeline {
+        self.timeline.get()
+    }
+
+    fn advance(&self, now: MachineTime) {
+        let mut timeline = self.timeline.get();
+        if let Some(warning) = describe_jump(&timeline, now) {
+            output::note(&warning);
+        }
+        timeline.advance(now, self.keep_for_ms);
+        self.timeline.set(timeline);
+    }
+
+    fn read(&self, now: MachineTime) -> ClockReadings {
+        let elapsed_ms = now.uptime_ms.saturating_sub(self.sampled_at_ms.get());
         ClockReadings {
-            local_ms: now_ms(),
+            local_ms: now.wall_ms,
             nodes_ms: self.nodes_ms.get().saturating_add(elapsed_ms),
             newest_ms: self.newest_ms.get(),
+            generation: self.generation.get(),
         }
     }
 }
 
+/// The warning of a jump of the wall clock. Nothing shows whether it was a fault or a correction.
+fn describe_jump(timeline: &Timeline, now: MachineTime) -> Option<String> {
+    let expected_ms = timeline.reading.wall_ms.saturating_add(timeline.uptime_until(now)?);
+    let jump_ms = Some(now.wall_ms.abs_diff(expected_ms)).filter(|jump_ms| *jump_ms > CLOCK_ERROR_MS_MAX)?;
+    let direction = if now.wall_ms < expected_ms { "back" } else { "ahead" };
+    Some(format!(
+        "warning: the clocks of this machine and the nodes have jumped {direction} by {}; if they are wrong \
+         now, so are the times of the new points",
+        HumanDuration(Duration::from_millis(jump_ms))
+    ))
+}
+
 impl ClockReadings {
+    fn is_repository_ahead(self) -> bool {
+        self.newest_ms > self.local_ms.max(self.nodes_ms).saturating_add(CLOCK_ERROR_MS_MAX)
+    }
+
     /// The latest of the times, so that a point has no write from after its time by either clock.
     fn agreed_ms(self) -> Result<u64, Failure> {
-        let ClockReadings { local_ms, nodes_ms, newest_ms } = self;
+        let ClockReadings { local_ms, nodes_ms, newest_ms, generation } = self;
         let latest_ms = local_ms.max(nodes_ms);
         let line = if let Some(difference) = disagreement(local_ms, nodes_ms) {
             format!("{difference}; correct the wrong clock")
-        } else if newest_ms > latest_ms.saturating_add(CLOCK_ERROR_MS_MAX) {
+        } else if self.is_repository_ahead() {
             format!(
                 "the newest segment is dated {}, but the clocks of this machine and the nodes show {}; correct \
-                 the clocks or, if that segment's time is wrong, back up to a new directory or prefix, and keep \
-                 this repository for restores",
+                 the clocks or, if they are right, start the writer with --misdated {generation}",
                 output::utc_ms(newest_ms),
                 output::utc_ms(latest_ms)
             )
@@ -109,12 +244,13 @@ mod tests {
             (1000, 1000, 1050, Ok(1_050_001)),
             (900, 1000, 0, Err("behind the nodes")),
             (1100, 1000, 0, Err("ahead of the nodes")),
-            (1000, 1000, 1100, Err("newest segment")),
+            (1000, 1000, 1100, Err("--misdated 1")),
         ] {
             let readings = ClockReadings {
                 local_ms: local_s * 1000,
                 nodes_ms: nodes_s * 1000,
                 newest_ms: newest_s * 1000,
+                generation: 1,
             };
             match expected {
                 Ok(time_ms) => assert_eq!(readings.agreed_ms(), Ok(time_ms), "{readings:?}"),

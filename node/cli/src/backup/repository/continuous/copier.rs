@@ -3,7 +3,8 @@
 //! Invariant (I-387): a copy begins by resynchronizing every position, and becomes a point only once it has
 //! ended. A linearizable keyspace is read from a snapshot, unless the writer saves only a part.
 //! Deliberately absent: resuming a scan that has failed, or that another process began. A copy outlasts a
-//! failed upload, except within a collection.
+//! failed upload.
+//! Invariant (I-452): a slice also ends within a collection, whose next piece is in the keyspace's next batch.
 
 use super::appender::Appender;
 use super::scope::feed_advice;
@@ -124,8 +125,6 @@ impl<'a> Copier<'a> {
                 break;
             };
             self.on_end(appender, index, copy.id, outcome);
-            // A failed scan may have ended within a collection.
-            appender.prepare_batch().await?;
             if started.elapsed() >= budget.min(SLICE) {
                 break;
             }
@@ -202,21 +201,12 @@ impl<'a> RunningCopy<'a> {
         budget: Duration,
     ) -> Result<Option<Result<Omissions, Failure>>, Failure> {
         let started = Instant::now();
-        // The pieces of a collection must be in one batch.
-        let mut is_in_collection = false;
-        while is_in_collection || (started.elapsed() < budget && !appender.is_full()) {
-            let left =
-                if is_in_collection { Duration::MAX } else { budget.saturating_sub(started.elapsed()) };
-            match tokio::time::timeout(left, self.next()).await {
-                Ok(CopyStep::Item(item)) => {
-                    is_in_collection = matches!(&item, SegmentItem::Key { saved, .. }
-                        if saved.piece.is_some_and(|piece| !piece.is_last));
-                    appender.add(index, item).await?;
-                }
+        while started.elapsed() < budget && !appender.is_full() {
+            match tokio::time::timeout(budget.saturating_sub(started.elapsed()), self.next()).await {
+                Ok(CopyStep::Item(item)) => appender.add(index, item).await?,
+                // After a failure within a collection, the next copy's resynchronization deletes its pieces.
                 Ok(CopyStep::End(outcome)) => {
-                    if !is_in_collection {
-                        appender.end_copy_batch(index);
-                    }
+                    appender.end_copy_batch(index);
                     return Ok(Some(outcome));
                 }
                 Err(_elapsed) => break,

@@ -3,14 +3,14 @@
 //! Invariant (I-307): a generation is deleted only after its replacement has been verified. Its segments go
 //! from the newest to the oldest, so an interrupted deletion leaves no gap.
 
-use crate::backup::repository::retention::{
-    Expired, GenerationState, RetentionRule, choose_expired, period_start_ms,
-};
-use crate::backup::repository::{Generation, Preamble, Progress, Repository, SegmentError};
+use super::clock::PresentTime;
+use crate::backup::repository::retention::{Expired, GenerationState, RetentionRule, choose_expired};
+use crate::backup::repository::{Generation, Preamble, Repository, SegmentError, Timeline};
 use crate::clock::CLOCK_ERROR_MS_MAX;
 use crate::failure::Failure;
 use crate::output;
 use anser_model::KeyspaceId;
+use indicatif::HumanDuration;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
@@ -30,6 +30,8 @@ pub(super) struct Expiry {
     unverified: Option<(Generation, Option<Preamble>)>,
     /// The generations that have failed verification, and so replace none.
     damaged: BTreeSet<u64>,
+    /// The last generation whose late deletion has been explained.
+    pub postponed: Option<u64>,
     /// Whether the last search or deletion has failed.
     pub is_failing: bool,
 }
@@ -44,23 +46,24 @@ impl Expiry {
             expired: None,
             unverified: None,
             damaged: BTreeSet::new(),
+            postponed: None,
             is_failing: false,
         }
     }
 
-    /// Deletes the segments that have expired by `now_ms`, for about `budget` at most.
-    pub async fn run(&mut self, now_ms: u64, budget: Duration) -> Result<(), Failure> {
-        let result = self.delete_expired(now_ms, budget).await;
+    /// Deletes the segments that have expired by `now`, for about `budget` at most.
+    pub async fn run(&mut self, now: PresentTime, budget: Duration) -> Result<(), Failure> {
+        let result = self.delete_expired(now, budget).await;
         self.is_failing |= result.is_err();
         result
     }
 
-    async fn delete_expired(&mut self, now_ms: u64, budget: Duration) -> Result<(), Failure> {
+    async fn delete_expired(&mut self, now: PresentTime, budget: Duration) -> Result<(), Failure> {
         let started = Instant::now();
         while started.elapsed() < budget {
             if self.expired.is_none() && Instant::now() >= self.search_at {
                 self.search_at = Instant::now() + SEARCH_INTERVAL_MAX.min(self.keep_for / 4);
-                if let Some((expired, replacement)) = self.search(now_ms).await? {
+                if let Some((expired, replacement)) = self.search(now).await? {
                     self.expired = Some(expired);
                     self.unverified = Some((replacement, None));
                 } else {
@@ -106,27 +109,34 @@ impl Expiry {
     }
 
     /// An expired generation, and the one that replaces it.
-    async fn search(&self, now_ms: u64) -> Result<Option<(Generation, Generation)>, Failure> {
-        let keep_for_ms = u64::try_from(self.keep_for.as_millis()).unwrap_or(u64::MAX);
-        // Gaps only lengthen the period, so most searches need not read every generation for them.
-        if self.search_before(now_ms.saturating_sub(keep_for_ms), now_ms).await?.is_none() {
-            return Ok(None);
+    async fn search(&mut self, now: PresentTime) -> Result<Option<(Generation, Generation)>, Failure> {
+        // Ages only lengthen the period, so most searches need not look for them.
+        let Some((due, replacement)) = self.search_by(now.wall_ms, None).await? else { return Ok(None) };
+        let found = self.search_by(now.wall_ms, Some(now.timeline)).await?;
+        if found.is_none() && self.postponed.replace(due.number) != Some(due.number) {
+            output::note(&format!(
+                "keeping generation {} for now: by the clock, generation {} has replaced it for {}, but the \
+                 writer's uptime has not confirmed that much time; this is normal after a reboot, a move or \
+                 an upgrade of the writer, or a jump of the clock",
+                due.number,
+                replacement.number,
+                HumanDuration(self.keep_for)
+            ));
         }
-        let mut ends: Vec<Progress> = Vec::new();
-        for number in self.repository.generations().await? {
-            let generation = self.repository.generation(number).await?;
-            let last = self.repository.last_readable(&generation, drop).await?;
-            ends.extend(last.map(|last| Progress { keyspaces: Vec::new(), ..last.progress }));
-        }
-        self.search_before(period_start_ms(&ends, now_ms, keep_for_ms), now_ms).await
+        Ok(found)
     }
 
-    /// Like [`Self::search`], for a period that starts at `start_ms`.
-    async fn search_before(
+    fn keep_for_ms(&self) -> u64 {
+        u64::try_from(self.keep_for.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    /// Like [`Self::search`]. Without a timeline, it trusts the dates.
+    async fn search_by(
         &self,
-        start_ms: u64,
         now_ms: u64,
+        timeline: Option<Timeline>,
     ) -> Result<Option<(Generation, Generation)>, Failure> {
+        let start_ms = now_ms.saturating_sub(self.keep_for_ms());
         let access = self.repository.find_access(drop).await?;
         let rule = RetentionRule {
             start_ms,
@@ -140,9 +150,9 @@ impl Expiry {
             if generation.segments.is_empty() {
                 continue;
             }
-            let state = self.read_state(&generation, rule).await?;
+            let state = self.read_state(&generation, rule, timeline).await?;
             // The later generations are younger still, unless a wrong clock has dated this one.
-            let is_young = state.last.complete_ms.is_some() && !rule.was_complete(&state.last);
+            let is_young = state.last.complete_ms.is_some_and(|time_ms| time_ms > start_ms);
             let is_last = is_young && state.last_ms <= now_ms.saturating_add(CLOCK_ERROR_MS_MAX);
             states.push(state);
             generations.insert(number, generation);
@@ -160,15 +170,43 @@ impl Expiry {
         &self,
         generation: &Generation,
         rule: RetentionRule<'_>,
+        timeline: Option<Timeline>,
     ) -> Result<GenerationState, Failure> {
         let mut state = GenerationState { number: generation.number, ..GenerationState::default() };
         let Some(last) = self.repository.last_readable(generation, drop).await? else { return Ok(state) };
         state.is_intact = last.number == generation.last()
             && last.number == generation.segments.len() as u64
             && !self.damaged.contains(&generation.number);
-        if state.is_intact && rule.was_complete(&last.progress) {
-            state.at_start = self.repository.progress_at(generation, rule.start_ms).await?;
+        state.aged_ms = match timeline {
+            Some(timeline) if timeline.age_ms(last.progress.timeline) < self.keep_for_ms() => {
+                self.last_aged_ms(generation, timeline).await?
+            }
+            _ => u64::MAX,
+        };
+        state.last_ms = last.time_ms;
+        state.last = last.progress;
+        if rule.can_replace(&state) {
+            state.at_start = self.repository.progress_at(generation, rule.start_in(&state)).await?;
         }
-        Ok(GenerationState { last_ms: last.time_ms, last: last.progress, ..state })
+        Ok(state)
+    }
+
+    /// The date of the last segment that is older than the period, or of an earlier one if there is damage.
+    async fn last_aged_ms(&self, generation: &Generation, timeline: Timeline) -> Result<u64, Failure> {
+        let mut aged_ms = 0;
+        let mut start = 1;
+        let mut end = generation.last();
+        while start < end {
+            let middle = start.midpoint(end);
+            match self.repository.preamble(generation, middle).await {
+                Ok(preamble) if timeline.age_ms(preamble.progress.timeline) >= self.keep_for_ms() => {
+                    aged_ms = preamble.time_ms;
+                    start = middle + 1;
+                }
+                Err(SegmentError::Unreadable(failure)) => return Err(failure),
+                _ => end = middle,
+            }
+        }
+        Ok(aged_ms)
     }
 }

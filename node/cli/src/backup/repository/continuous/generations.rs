@@ -3,6 +3,7 @@
 //! Invariant (I-308): a writer adds neither another cluster's data to a repository, nor plain segments to an
 //! encrypted one.
 
+use super::clock::RepositoryTime;
 use crate::backup::repository::{Generation, Preamble, Progress, Repository, RepositoryScope, SegmentError};
 use crate::failure::Failure;
 use crate::output;
@@ -20,7 +21,19 @@ pub(super) struct Resumption {
     /// The scope of the newest readable segment. A new repository holds all keyspaces.
     pub scope: RepositoryScope,
     /// The latest time in the generations that are continued or have just been given up.
-    pub newest_ms: u64,
+    pub time: RepositoryTime,
+}
+
+impl Resumption {
+    /// Gives up the generations that are being written, so that the next one can have earlier dates.
+    pub fn leave_generations(&mut self) {
+        if let Some(next) = self.next.take() {
+            self.current = next;
+        }
+        if self.current.number > 0 {
+            self.current = self.current.next_origin();
+        }
+    }
 }
 
 /// Checks that the repository accepts this writer, and finds where it continues. Changes nothing.
@@ -39,7 +52,7 @@ pub(super) async fn resume(
     let mut newest: Option<Preamble> = None;
     let mut damage = None;
     let mut scope = None;
-    let mut newest_ms = 0;
+    let mut time = RepositoryTime::default();
     for number in repository.generations().await?.into_iter().rev() {
         let generation = repository.generation(number).await?;
         if generation.segments.is_empty() {
@@ -49,13 +62,17 @@ pub(super) async fn resume(
         if let Some(witness) = &witness {
             admit(witness, cluster_id, encrypts)?;
             scope.get_or_insert(witness.progress.scope);
-            newest_ms = witness.time_ms.max(newest_ms);
+            // A generation from before `--misdated` is never continued.
+            if witness.progress.epoch() < time.epoch() {
+                break;
+            }
+            time.include(witness);
         }
         match intact_end(repository, &generation).await {
             Ok(current) if current.progress.complete_ms.is_some() => {
                 warn_of(damage);
                 let scope = scope.unwrap_or(current.progress.scope);
-                return Ok(Resumption { current, next: newest, scope, newest_ms });
+                return Ok(Resumption { current, next: newest, scope, time });
             }
             Ok(incomplete) => {
                 newest.get_or_insert(incomplete);
@@ -79,7 +96,7 @@ pub(super) async fn resume(
     }
     warn_of(damage);
     let current = newest.unwrap_or_else(|| origin(1));
-    Ok(Resumption { current, next: None, scope: scope.unwrap_or(RepositoryScope::All), newest_ms })
+    Ok(Resumption { current, next: None, scope: scope.unwrap_or(RepositoryScope::All), time })
 }
 
 /// How the generations end, damaged or not, from the newest back to a complete one.

@@ -18,8 +18,9 @@ use std::time::Duration;
 
 /// A round without changes is stored only if the newest point is this old.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// Without `--follow`, a copy that takes longer lets the other keyspaces get points at this interval.
-const COPY_ROUND_INTERVAL: Duration = Duration::from_secs(60);
+/// Without `--follow`, the other keyspaces get points during a copy, at intervals that double between these.
+const COPY_ROUND_INTERVAL_FIRST: Duration = Duration::from_secs(4);
+const COPY_ROUND_INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Without `--follow`, most attempts at an exact point, at a first round, and at a round during which a
 /// keyspace is dropped.
 const ATTEMPTS_MAX: u32 = 3;
@@ -159,9 +160,11 @@ impl PointWriter<'_> {
         budget: RoundBudget,
     ) -> Result<(), Failure> {
         let mut result: Result<(), Failure> = Ok(());
+        let mut interval = COPY_ROUND_INTERVAL_FIRST;
         // Each pass advances or ends the only attempt at a keyspace.
         while self.copier.has_work(appender) {
-            self.copy(appender, COPY_ROUND_INTERVAL).await?;
+            self.copy(appender, interval).await?;
+            interval = COPY_ROUND_INTERVAL_MAX.min(interval * 2);
             result = self.catch_up(appender, budget).await;
             if appender.is_displaced {
                 return result;

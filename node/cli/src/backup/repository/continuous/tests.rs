@@ -2,11 +2,12 @@
 
 mod copies;
 mod failing_keyspaces;
+mod histories;
 mod reports;
 mod wrong_clocks;
 
 use super::appender::Appender;
-use super::clock::WriterClock;
+use super::clock::{PresentTime, WriterClock, this_machine};
 use super::expiry::Expiry;
 use super::generations::{needs_successor, resume};
 use super::metrics::WriterHealth;
@@ -14,7 +15,7 @@ use super::scope::BackupScope;
 use super::*;
 use crate::backup::format::SegmentItem;
 use crate::backup::format::fuzzing::segment_header;
-use crate::backup::repository::{Preamble, Repository, RepositoryScope, SegmentKind};
+use crate::backup::repository::{Preamble, Repository, RepositoryScope, SegmentKind, Timeline};
 use crate::bulk::saved::BackupPart;
 use crate::bulk::saved::{Piece, SavedKey};
 use crate::clock::now_ms;
@@ -59,15 +60,20 @@ fn empty() -> (TempDir, Repository) {
 /// A writer that has just started, within a round.
 async fn start(repository: &Repository) -> Appender {
     let resumption = resume(repository, CLUSTER, false).await.unwrap();
-    let clock = Rc::new(WriterClock::new(now_ms(), resumption.newest_ms));
+    let clock = Rc::new(WriterClock::new(this_machine(), now_ms(), resumption.time, None));
     let mut appender = Appender::new(repository, &[], &clock, resumption.current, &scope());
     appender.begin_round(&scope()).await.unwrap();
     appender
 }
 
 /// A time after all stored ones. Those can be slightly ahead, since each is later than the previous one.
-fn soon_ms() -> u64 {
-    now_ms() + 1000
+fn soon() -> PresentTime {
+    confirmed(now_ms() + 1000)
+}
+
+/// A time at which only the dates keep a generation.
+fn confirmed(wall_ms: u64) -> PresentTime {
+    PresentTime { wall_ms, timeline: Timeline { confirmed_ms: u64::MAX, ..Timeline::default() } }
 }
 
 /// One of the two pieces of a list.
@@ -100,7 +106,7 @@ async fn add_round(appender: &mut Appender, scope: &BackupScope, keyspaces: &[us
 
 /// The generations that the shortest retention leaves.
 async fn retained(repository: &Repository) -> Vec<u64> {
-    Expiry::new(repository.clone(), Duration::ZERO).run(soon_ms(), Duration::MAX).await.unwrap();
+    Expiry::new(repository.clone(), Duration::ZERO).run(soon(), Duration::MAX).await.unwrap();
     repository.generations().await.unwrap()
 }
 
@@ -215,7 +221,7 @@ async fn generation_stays_until_an_intact_successor_is_old_enough() {
     let expire = async |keep_for_s: u64| {
         let later_ms = now_ms() + 360_000;
         Expiry::new(repository.clone(), Duration::from_secs(keep_for_s))
-            .run(later_ms, Duration::MAX)
+            .run(confirmed(later_ms), Duration::MAX)
             .await
             .unwrap();
         repository.generations().await.unwrap()
@@ -376,7 +382,7 @@ async fn last_copy_stays_until_its_keyspace_is_dropped() {
     }
     let mut expiry = Expiry::new(repository.clone(), Duration::ZERO);
     expiry.existing = scope().existing;
-    expiry.run(soon_ms(), Duration::MAX).await.unwrap();
+    expiry.run(soon(), Duration::MAX).await.unwrap();
     assert_eq!(repository.generations().await.unwrap(), [1, 3]);
     assert_eq!(retained(&repository).await, [3]);
 }
@@ -434,7 +440,7 @@ async fn recent_round_of_a_keyspace_replaces_none_of_its_older_points() {
     for (existing, remaining) in [(scope().existing, 2), (Vec::new(), 1)] {
         let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(360));
         expiry.existing = existing;
-        expiry.run(now_ms, Duration::MAX).await.unwrap();
+        expiry.run(confirmed(now_ms), Duration::MAX).await.unwrap();
         assert_eq!(repository.generations().await.unwrap().len(), remaining);
     }
 }
@@ -453,6 +459,6 @@ async fn damaged_preamble_hides_no_later_generation_from_retention() {
     std::fs::write(directory.path().join("0000000002/0000000004"), "damaged").unwrap();
     let mut expiry = Expiry::new(repository.clone(), Duration::ZERO);
     expiry.existing = scope().existing;
-    expiry.run(soon_ms(), Duration::MAX).await.unwrap();
+    expiry.run(soon(), Duration::MAX).await.unwrap();
     assert_eq!(repository.generations().await.unwrap(), [3]);
 }

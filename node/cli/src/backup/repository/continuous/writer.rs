@@ -5,7 +5,7 @@
 
 use super::RepositoryCommand;
 use super::appender::Appender;
-use super::clock::WriterClock;
+use super::clock::{WriterClock, this_machine};
 use super::copier::Copier;
 use super::expiry::Expiry;
 use super::generations::{self, Resumption};
@@ -64,11 +64,14 @@ impl<'a> RepositoryWriter<'a> {
         if args.single_writer {
             repository = repository.for_single_writer();
         }
-        let resumption = generations::resume(&repository, &scope.header.cluster_id, encrypts).await?;
-        let Resumption { mut current, mut next, .. } = resumption;
-        let clock = Rc::new(WriterClock::new(client.cluster_time_ms(), resumption.newest_ms));
+        let mut resumption = generations::resume(&repository, &scope.header.cluster_id, encrypts).await?;
+        let clock =
+            WriterClock::new(this_machine(), client.cluster_time_ms(), resumption.time, args.keep_for);
+        let clock = Rc::new(clock);
         clock.sample(client).await;
-        clock.earliest_ms()?;
+        clock.set_back(args.misdated, &mut resumption);
+        let now = clock.present()?;
+        let Resumption { mut current, mut next, .. } = resumption;
         scope.kind = resumption.scope;
         scope.keep_saved(&current.progress);
         if current.progress.complete_ms.is_none() {
@@ -76,6 +79,8 @@ impl<'a> RepositoryWriter<'a> {
                 scope.keep_saved(&progress);
             }
         }
+        // A misdated round would outrank all later ones.
+        scope.saved.values_mut().for_each(|history| history.saved_ms = history.saved_ms.min(now.wall_ms));
         check_selection(command, &scope)?;
         if !args.single_writer {
             repository.probe().await?;
@@ -284,9 +289,9 @@ impl<'a> RepositoryWriter<'a> {
         if args.follow && self.points.copier.has_work(&self.current) {
             return false;
         }
-        let Ok(now_ms) = self.current.clock.earliest_ms() else { return false };
+        let Ok(now) = self.current.clock.present() else { return false };
         let stored = &self.current.stored;
-        generations::needs_successor(stored, args.keep_for, now_ms)
+        generations::needs_successor(stored, args.keep_for, now.wall_ms)
             || (self.current.has_clear_text && stored.progress.complete_ms.is_some())
     }
 
@@ -301,7 +306,7 @@ impl<'a> RepositoryWriter<'a> {
     async fn expire(&mut self, budget: Duration) -> Result<(), Failure> {
         let Some(expiry) = &mut self.expiry else { return Ok(()) };
         expiry.existing.clone_from(&self.points.scope.existing);
-        let result = expiry.run(self.current.clock.earliest_ms()?, budget).await;
+        let result = expiry.run(self.current.clock.present()?, budget).await;
         self.points.is_retention_failing = Some(expiry.is_failing);
         self.points.report(&mut self.current);
         result.map_err(|failure| failure.at("the stored points are intact, but --keep-for failed"))

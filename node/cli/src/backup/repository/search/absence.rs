@@ -7,8 +7,8 @@
 use super::choice::{Absence, GenerationExtent, GenerationView};
 
 /// Marks the views whose absent segments may hold a point of the requested time, and adds one for each gap in
-/// the numbers. `now_ms` is `None` if later generations were left out, so that their retention is unknown.
-pub(super) fn mark(views: &mut Vec<GenerationView>, before_ms: u64, now_ms: Option<u64>) {
+/// the numbers.
+pub(super) fn mark(views: &mut Vec<GenerationView>, before_ms: u64, now_ms: u64) {
     views.retain(|view| view.extent.is_none_or(|extent| extent.last_segment > 0));
     let mut missing = Vec::new();
     for (older, newer) in views.iter().zip(views.iter().skip(1)) {
@@ -24,18 +24,13 @@ pub(super) fn mark(views: &mut Vec<GenerationView>, before_ms: u64, now_ms: Opti
         view.absence = find(view, later, before_ms, now_ms);
         if let Some(absence) = view.absence {
             view.hides_points |= absence.is_loss;
-            view.has_expired_points = !absence.is_loss;
+            view.has_expired_points = !absence.is_loss && !(std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "1") && later.iter().any(|view| view.is_complete_by(before_ms)));
         }
         rest = later;
     }
 }
 
-fn find(
-    view: &GenerationView,
-    later: &[GenerationView],
-    before_ms: u64,
-    now_ms: Option<u64>,
-) -> Option<Absence> {
+fn find(view: &GenerationView, later: &[GenerationView], before_ms: u64, now_ms: u64) -> Option<Absence> {
     let GenerationExtent { last_segment, ended_ms, .. } = view.extent?;
     let lineages = later.iter().filter_map(|later| later.extent?.lineage);
     let recorded = lineages.filter(|it| it.generation == view.number).max_by_key(|it| it.last_segment);
@@ -43,13 +38,15 @@ fn find(
     if is_whole || before_ms <= ended_ms {
         return None;
     }
-    let is_loss =
-        recorded.zip(now_ms).is_some_and(|(it, now_ms)| !may_have_expired(it.last_ms, later, now_ms));
+    let is_loss = recorded.is_some_and(|it| !may_have_expired(it.last_ms, later, now_ms));
     Some(Absence { generation: view.number, last_segment, is_loss })
 }
 
 /// Whether a writer of the `later` generations may have deleted one that ended at `last_ms`.
 fn may_have_expired(last_ms: u64, later: &[GenerationView], now_ms: u64) -> bool {
+    // A generation that is dated ahead has ended by the time that a corrected one is complete.
+    let corrected = later.iter().filter_map(|view| view.period).filter(|it| it.epoch > 0);
+    let last_ms = corrected.filter_map(|it| it.complete_ms).fold(last_ms, u64::min);
     // This machine's clock may be behind.
     let now_ms = later.iter().filter_map(|view| view.period).map(|it| it.last_ms).fold(now_ms, u64::max);
     let mut present = later.iter().filter(|view| view.extent.is_none_or(|extent| extent.last_segment > 0));

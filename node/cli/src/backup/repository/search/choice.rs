@@ -48,6 +48,8 @@ pub struct WritingPeriod {
     pub first_ms: u64,
     pub last_ms: u64,
     pub complete_ms: Option<u64>,
+    /// How often the repository's dates had been set back.
+    pub epoch: u32,
 }
 
 /// How a generation ends.
@@ -251,7 +253,8 @@ fn is_misordered(views: &[GenerationView], older: &GenerationView, newer: &Gener
     let precedes = |time_ms: u64, other_ms: u64| time_ms.saturating_add(CLOCK_STEP_MS_MAX) < other_ms;
     let successors = views.iter().filter(|view| older.number < view.number && view.number <= newer.number);
     successors.filter_map(|view| view.period).any(|new| {
-        precedes(new.first_ms, old.complete_ms.unwrap_or(old.last_ms))
+        new.epoch > old.epoch
+            || precedes(new.first_ms, old.complete_ms.unwrap_or(old.last_ms))
             || new.complete_ms.is_some_and(|complete_ms| precedes(complete_ms, old.last_ms))
     })
 }

@@ -131,6 +131,7 @@ impl Vault {
             states.push(GenerationState {
                 number,
                 last_ms: last.as_ref().map_or(0, |last| last.time_ms),
+                aged_ms: u64::MAX,
                 last: last.map(|last| last.progress).unwrap_or_default(),
                 at_start: self.repository.progress_at(&generation, start_ms).await.unwrap(),
                 is_intact: self.faults.keys().all(|(damaged, _)| *damaged != number),

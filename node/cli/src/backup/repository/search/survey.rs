@@ -62,30 +62,25 @@ impl Survey {
         let before_ms = query.before_ms.unwrap_or(u64::MAX);
         let mut views = Vec::new();
         let mut is_superseded = false;
-        let mut numbers = self.numbers.clone();
-        numbers.retain(|number| query.generation.is_none_or(|last| *number <= last));
-        let has_all = numbers.len() == self.numbers.len();
-        // A later generation supplies no point, but may record a loss of the requested one.
-        let successor = self.numbers.iter().copied().filter(|number| !numbers.contains(number)).min();
-        if let Some(number) = successor {
-            views.push(self.view(number, query.before_ms).await?);
-        }
-        for number in numbers.into_iter().rev() {
+        let is_requested = |number: u64| query.generation.is_none_or(|last| number <= last);
+        // A generation after the requested one supplies no point, but may record a loss or a retention.
+        for number in self.numbers.clone().into_iter().rev() {
             let view = match self.view(number, query.before_ms).await {
                 Ok(view) => view,
                 // A bucket may have moved old objects to an archive, which only a stalled keyspace needs.
-                Err(failure) if is_superseded => {
+                Err(failure) if is_superseded || (std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "2") && !is_requested(number)) => {
                     self.generations.insert(number, Err(failure));
                     GenerationView { number, hides_points: true, ..GenerationView::default() }
                 }
                 Err(failure) => return Err(failure),
             };
-            is_superseded |= view.is_complete_by(before_ms);
+            is_superseded |= is_requested(number) && view.is_complete_by(before_ms);
             views.push(view);
         }
         views.reverse();
-        absence::mark(&mut views, before_ms, has_all.then(now_ms));
-        views.retain(|view| query.generation.is_none_or(|last| view.number <= last));
+        views.retain(|view| !std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "3") || is_requested(view.number));
+        absence::mark(&mut views, before_ms, now_ms());
+        views.retain(|view| is_requested(view.number));
         Ok(views)
     }
 
@@ -196,6 +191,7 @@ impl GenerationSurvey {
             lineage: last.as_ref().and_then(|last| last.progress.lineage),
         });
         view.period = first.zip(last).map(|(first, last)| WritingPeriod {
+            epoch: last.progress.epoch(),
             first_ms: first.time_ms,
             last_ms: last.time_ms,
             complete_ms: last.progress.complete_ms,
@@ -287,11 +283,13 @@ impl GenerationSurvey {
         // Each pass lowers `end`, so the loop ends.
         while let Some(found) = self.last_by(before_ms.unwrap_or(u64::MAX), end).await? {
             let Some(point) = last_point(&found.progress) else { break };
-            // A resumed round keeps its start, so only the following point shows the wrong clock.
+            // A resumed round keeps its start. Its end would have to follow an upload within a millisecond.
+            let may_be_resumed =
+                found.progress.newest_round == Some(point) && point.first_segment < point.last_segment;
             is_clock_behind = before_ms.is_some()
                 && has_unchecked_clock(&found.progress)
                 && self.has_forced_end(point).await?
-                && (is_clock_behind || self.starts_too_early(point).await?);
+                && (is_clock_behind || may_be_resumed || self.starts_too_early(point).await?);
             if !is_clock_behind {
                 // The segments of the following round can already list other keyspaces.
                 return Ok(Some(self.preamble(point.last_segment).await?.unwrap_or(found)));

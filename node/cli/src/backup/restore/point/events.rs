@@ -17,7 +17,7 @@ use anser_proto::feed::read::FeedPosition;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 use std::sync::Arc;
 
@@ -96,6 +96,8 @@ pub(super) struct EventReader {
     batch: u64,
     is_batch_open: bool,
     next_piece: Option<NextPiece>,
+    /// For each copied keyspace whose last batch ended within a collection, the piece that continues it.
+    paused: BTreeMap<usize, NextPiece>,
     /// The last event that was presorted.
     highest: Option<EventOrder>,
     findings: PassFindings,
@@ -140,6 +142,7 @@ impl EventReader {
             batch: 0,
             is_batch_open: false,
             next_piece: None,
+            paused: BTreeMap::new(),
             highest: None,
             findings: PassFindings { key_bounds, ..PassFindings::default() },
         }
@@ -258,6 +261,11 @@ impl EventReader {
         keyspace.includes(preamble).then_some(keyspace.index)
     }
 
+    fn is_copied(&self, index: usize) -> bool {
+        let known = self.segment.as_ref().and_then(|it| it.preamble.progress.keyspaces.get(index));
+        known.is_some_and(|known| known.is_copied)
+    }
+
     fn on_item(&mut self, index: usize, item: SegmentItem) -> Result<Option<PointEvent>, Failure> {
         let Some(keyspace) = self.selected(index) else { return Ok(None) };
         let mut piece = None;
@@ -273,8 +281,13 @@ impl EventReader {
             }
             SegmentItem::Deleted { position, key } => (position, Some(key), EventEffect::Delete),
             SegmentItem::Resync { from, to } => (from, None, EventEffect::Resync(to)),
-            SegmentItem::BatchEnd if self.next_piece.is_some() => return Err(missing_piece()),
             SegmentItem::BatchEnd => {
+                if let Some(next) = self.next_piece.take() {
+                    if !self.is_copied(index) {
+                        return Err(missing_piece());
+                    }
+                    self.paused.insert(keyspace, next);
+                }
                 self.begin_batch();
                 return Ok(None);
             }
@@ -282,7 +295,9 @@ impl EventReader {
         let place = EventPlace { keyspace, position, key };
         let number = self.findings.events;
         let offset = piece.map_or(0, |piece| piece.offset);
-        let state = match self.next_piece.take() {
+        // A new copy, or a new feed, resynchronizes the keyspace instead of continuing the collection.
+        let paused = self.paused.remove(&keyspace).filter(|_| offset > 0);
+        let state = match self.next_piece.take().or(paused) {
             Some(next) if next.after.place == place && next.offset == offset => next.after.state,
             None if offset == 0 => Reverse(number),
             _ => return Err(missing_piece()),

@@ -137,6 +137,21 @@ async fn copy_outlasts_a_failed_upload() {
     assert_eq!(verify(directory.path().to_str().unwrap(), &[]).await.unwrap().changes, KEYS as u64);
 }
 
+#[tokio::test]
+async fn slice_of_a_copy_ends_within_a_collection() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    appender.begin_round(&copying()).await.unwrap();
+    appender.begin_copy(BANK).unwrap();
+    let (sender, items) = mpsc::channel(1);
+    sender.try_send(piece(0)).unwrap();
+    let mut copy = RunningCopy::new(BANK_ID, Box::pin(std::future::pending()), items);
+    let slice = copy.append_to(&mut appender, BANK, Duration::from_millis(100));
+    assert!(tokio::time::timeout(Duration::from_secs(30), slice).await.unwrap().unwrap().is_none());
+    add_round(&mut appender, &copying(), &[0]).await;
+    assert_eq!(repository.preamble(&repository.generation(1).await.unwrap(), 1).await.unwrap().batches, 1);
+}
+
 #[test]
 fn denied_keyspace_is_recorded_as_omitted() {
     let mut scope = copying();

@@ -1,6 +1,6 @@
 //! Tests of what `--list`, `--verify`, the metrics and the preambles report.
 
-use super::{BANK, CLUSTER, add_batch, add_round, complete, cursor_at, empty, scope, soon_ms, start};
+use super::{BANK, CLUSTER, add_batch, add_round, complete, cursor_at, empty, scope, soon, start};
 use crate::backup::repository::Preamble;
 use crate::backup::repository::continuous::expiry::Expiry;
 use crate::backup::repository::continuous::inspection::verify;
@@ -78,9 +78,9 @@ async fn retention_is_failing_until_it_succeeds() {
     // This link cannot be listed, even by root.
     let obstacle = directory.path().join("0000000002");
     std::os::unix::fs::symlink(&obstacle, &obstacle).unwrap();
-    expiry.run(soon_ms(), Duration::MAX).await.unwrap_err();
+    expiry.run(soon(), Duration::MAX).await.unwrap_err();
     assert!(expiry.is_failing);
     std::fs::remove_file(obstacle).unwrap();
-    expiry.run(soon_ms(), Duration::MAX).await.unwrap();
+    expiry.run(soon(), Duration::MAX).await.unwrap();
     assert!(!expiry.is_failing);
 }

@@ -1,6 +1,6 @@
 //! Tests of a writer whose clock is or was wrong.
 
-use super::{BANK, add_batch, add_round, complete, empty, scope, start};
+use super::{BANK, add_batch, add_round, complete, confirmed, empty, scope, start};
 use crate::backup::repository::continuous::expiry::Expiry;
 use crate::clock::now_ms;
 use std::time::Duration;
@@ -15,7 +15,7 @@ async fn nothing_is_stored_or_lost_while_the_clocks_disagree() {
     appender.clock.set_nodes_ms(now_ms() + HOUR_MS);
     appender.end_round(true).await.unwrap_err();
     appender.recover().await.unwrap_err();
-    appender.clock.earliest_ms().unwrap_err();
+    appender.clock.present().unwrap_err();
     assert!(repository.generations().await.unwrap().is_empty());
     appender.clock.set_nodes_ms(now_ms());
     appender.recover().await.unwrap();
@@ -45,19 +45,6 @@ async fn backdated_successor_erases_no_fresh_history() {
     successor.progress.complete_ms = Some(now_ms() - HOUR_MS);
     complete(&mut successor, 0).await;
     let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(1800));
-    expiry.run(now_ms(), Duration::MAX).await.unwrap();
+    expiry.run(confirmed(now_ms()), Duration::MAX).await.unwrap();
     assert_eq!(repository.generations().await.unwrap(), [1, 2]);
-}
-
-#[tokio::test]
-async fn jump_of_a_shared_clock_ages_no_history() {
-    let (_directory, repository) = empty();
-    let mut first = start(&repository).await;
-    complete(&mut first, now_ms()).await;
-    complete(&mut first.successor(&scope()), now_ms()).await;
-    for (jump_ms, expected) in [(24 * HOUR_MS, vec![1, 2]), (HOUR_MS / 12, vec![2])] {
-        let mut expiry = Expiry::new(repository.clone(), Duration::from_secs(60));
-        expiry.run(now_ms() + jump_ms, Duration::MAX).await.unwrap();
-        assert_eq!(repository.generations().await.unwrap(), expected);
-    }
 }

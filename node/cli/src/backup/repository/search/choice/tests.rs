@@ -13,6 +13,7 @@ fn view(
     round: Option<(u64, u64)>,
 ) -> GenerationView {
     let period = Some(WritingPeriod {
+        epoch: 0,
         first_ms: period.0 * 1000,
         last_ms: period.1 * 1000,
         complete_ms: complete_s.map(|seconds| seconds * 1000),

@@ -100,11 +100,11 @@ impl History {
         self.clock_error_ms = match rng.u8(..8) {
             0 if may_err => CLOCK_ERROR_MS,
             1 if may_err => -CLOCK_ERROR_MS,
+            2 if may_err => 2 * CLOCK_ERROR_MS,
             _ => 0,
         };
         self.failing = (rng.u8(..5) == 0).then(|| self.keyspaces[rng.usize(..self.keyspaces.len())]);
-        // Nor that a run was behind, if it only finishes the round of a killed one.
-        let is_killed = !has_wrong_clocks && rng.u8(..3) == 0 || self.now_ms == START_MS && rng.bool();
+        let is_killed = rng.u8(..3) == 0;
         self.segments_until_kill = if is_killed { rng.usize(..5) } else { usize::MAX };
         if !self.keyspaces.contains(&LOGS) && rng.u8(..6) == 0 {
             self.keyspaces.push(LOGS);
