@@ -8,20 +8,28 @@ use anser_proto::Tick;
 /// proposes again, since it would otherwise never learn that the other has become unable to.
 const SUCCESSOR_MS: u64 = 5_000;
 
+/// A node's report of low space.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LowSpace {
+    pub reported_at: Tick,
+    /// The size of the largest move that the node would store.
+    pub movable_bytes: u64,
+}
+
 /// Each map has at most one entry per ring member.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceReports {
     /// Whether this node's own space is low.
     pub is_local_low: bool,
-    /// When each other node last reported low space, unless it has voted with room since.
-    pub low: BTreeMap<NodeId, Tick>,
+    /// Each other node's last report of low space, unless it has voted with room since.
+    pub low: BTreeMap<NodeId, LowSpace>,
     /// When each other node last voted with room, while this node had none.
     with_room: BTreeMap<NodeId, Tick>,
 }
 
 impl SpaceReports {
-    pub fn note_low(&mut self, node: NodeId, now: Tick) {
-        self.low.insert(node, now);
+    pub fn note_low(&mut self, node: NodeId, movable_bytes: u64, now: Tick) {
+        self.low.insert(node, LowSpace { reported_at: now, movable_bytes });
         self.with_room.remove(&node);
     }
 

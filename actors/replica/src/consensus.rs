@@ -16,6 +16,7 @@ use crate::quorum::operation::{KeyOperation, OperationError, decode, encoded};
 use crate::requester::Requester;
 use crate::shard::disk_space::SpaceEffect;
 use crate::shard::{Shard, StoredState};
+use alloc::borrow::Cow;
 use anser_machine::{LargeCollection, Now, Outbox};
 use anser_model::merkle::TreeId;
 use anser_model::state::register::{
@@ -33,6 +34,8 @@ use core::cmp::Ordering;
 
 /// The time for which a renewal delays tombstone GC. It covers several renewals, in case one is late.
 const GC_DELAY_MS: u64 = 10_000;
+/// The further time that a proposer gives its round for each KiB of the proposal.
+const PROPOSAL_US_PER_KIB: u64 = 4_000;
 
 /// Tells a coordinator whether the replica has lost nothing since it reported `owner`. Needs no key lookup.
 pub(super) fn confirm(
@@ -82,6 +85,7 @@ struct ProposalBasis<'a> {
     prepared: Option<Ballot>,
     pages: &'a Pages,
     lacks_room: bool,
+    supersedes: bool,
 }
 
 /// Whether a proposal can be decided without this replica.
@@ -89,18 +93,21 @@ struct ProposalBasis<'a> {
 enum Need {
     Dispensable,
     Needed,
+    /// It cannot be superseded either.
+    Unavoidable,
 }
 
 impl RegisterStep<'_> {
     /// Applies the action to the stored state, and replies.
     pub fn execute(mut self, now: Now, request: &RegisterRequest) -> Result<(), OperationError> {
         match &request.action {
-            RegisterAction::Propose { requests, learned, prepared, pages, lacks_room } => {
+            RegisterAction::Propose { requests, learned, prepared, pages, lacks_room, supersedes } => {
                 let basis = ProposalBasis {
                     learned: learned.as_ref(),
                     prepared: *prepared,
                     pages,
                     lacks_room: *lacks_room,
+                    supersedes: *supersedes,
                 };
                 self.propose(now, requests, basis)?;
             }
@@ -118,7 +125,9 @@ impl RegisterStep<'_> {
             }
             RegisterAction::Prepare { ballot, known } => self.prepare(*ballot, *known)?,
             RegisterAction::Accept { state } => self.accept(state, Need::Dispensable)?,
-            RegisterAction::AcceptFromReserve { state } => self.accept(state, Need::Needed)?,
+            RegisterAction::AcceptFromReserve { state, is_last_resort } => {
+                self.accept(state, if *is_last_resort { Need::Unavoidable } else { Need::Needed })?;
+            }
         }
         Ok(())
     }
@@ -129,21 +138,32 @@ impl RegisterStep<'_> {
         requests: &[Request],
         basis: ProposalBasis<'_>,
     ) -> Result<(), OperationError> {
-        let ProposalBasis { learned, prepared, pages, lacks_room } = basis;
+        let ProposalBasis { learned, prepared, pages, lacks_room, supersedes } = basis;
         // The register itself refuses the requests that add data, since it may have their results.
         self.shard.check_capacity(|| true)?;
         let mut register = decode(self.stored)?.into_register();
-        if let Some(encoded) = learned {
-            let learned = decode_sent(encoded)?;
-            self.check_room(&register, &learned, encoded, Need::Needed)?;
-            register.merge(&learned);
+        let learned = learned.map(|encoded| decode_sent(encoded).map(|sent| (sent, encoded))).transpose()?;
+        if let Some((sent, encoded)) = &learned {
+            self.check_room(&register, sent, encoded, Need::Unavoidable)?;
         }
+        // Only while the promise holds, so that this step stores a later proposal in its place (I-420).
+        let promised = register.promised();
+        if supersedes
+            && prepared == Some(promised)
+            && promised.owner == self.shard.owner(self.operation.tree())
+        {
+            register = Register::promise(promised);
+        }
+        if let Some((sent, _)) = &learned {
+            register.merge(sent);
+        }
+        let requests = self.without_oversized_moves(requests);
         if requests.iter().any(Request::delays_gc) {
             self.shard.gc_delayed_until = now.tick.plus_ms(GC_DELAY_MS);
         }
         let paging = Paging { sizes: Some(self.page_sizes()), pages };
         let proposer = self.proposer(now, &register, lacks_room);
-        let step = register.propose_paged(&proposer, prepared, requests, paging);
+        let step = register.propose_paged(&proposer, prepared, &requests, paging);
         let id = register.accepted_id();
         let gc_generation = self.shard.gc_generation();
         let reply = match step {
@@ -164,11 +184,31 @@ impl RegisterStep<'_> {
                 RegisterReply::Proposed { state, id, verdicts, gc_generation }
             }
         };
+        // The round of a large proposal outlives its calls, and would hold up its key without the second reply.
+        let state_kib =
+            if let RegisterReply::Proposed { state, .. } = &reply { state.len() / 1024 } else { 0 };
+        let mut requester = self.operation.requester;
         // Sent before the sync, so that the other replicas vote in parallel with it.
-        let requester = &self.operation.requester;
         requester.reply(ReplicaReply::Register(reply), self.out);
-        self.shard.log.reply_when_synced(requester, ReplicaReply::Durable, self.stored.lsn, self.out);
+        requester.deadline = requester.deadline.plus_us(state_kib as u64 * PROPOSAL_US_PER_KIB);
+        self.shard.log.reply_when_synced(&requester, ReplicaReply::Durable, self.stored.lsn, self.out);
         Ok(())
+    }
+
+    /// Turns the moves that this replica has no room for into additions, which the register refuses.
+    fn without_oversized_moves<'r>(&self, requests: &'r [Request]) -> Cow<'r, [Request]> {
+        let space = &self.shard.disk_space;
+        if !space.is_low() || !requests.iter().any(Request::is_move) {
+            return Cow::Borrowed(requests);
+        }
+        let mut requests = requests.to_vec();
+        for request in &mut requests {
+            let fits = request.payload_bytes() as u64 <= space.movable_bytes();
+            if let Some(extension) = &mut request.extension {
+                extension.is_move &= fits;
+            }
+        }
+        Cow::Owned(requests)
     }
 
     /// The configured thresholds, without the extensions until every member can decode them.
@@ -246,7 +286,7 @@ impl RegisterStep<'_> {
         }
         // Removals from a paged collection free their space only through a flush, which writes pages. Before
         // protocol 7, a proposer does not say whether it needs this replica.
-        let may_be_needed = need == Need::Needed || !self.shard.disk_space.is_reported;
+        let may_be_needed = need != Need::Dispensable || !self.shard.disk_space.is_reported;
         let is_needed_page = may_be_needed && is_page_key(self.operation.key.as_bytes());
         if is_needed_page || !adds_data(stored, sent) {
             return self.shard.check_capacity(|| true);
@@ -255,9 +295,10 @@ impl RegisterStep<'_> {
             return Err(Refusal::DiskFull);
         }
         let growth = encoded.len().saturating_sub(KeyState::from(stored.clone()).encode().len()) as u64;
-        self.shard.check_capacity_for(|| SpaceEffect::NeededGrowth(growth))?;
-        self.shard.disk_space.note_growth(growth);
-        Ok(())
+        self.shard.check_capacity_for(|| match need {
+            Need::Unavoidable => SpaceEffect::UnavoidableGrowth(growth),
+            Need::Needed | Need::Dispensable => SpaceEffect::NeededGrowth(growth),
+        })
     }
 
     /// Merges a promise or a proposal, and reports the result once it is durable. The proposer has the
@@ -279,7 +320,7 @@ impl RegisterStep<'_> {
         let newer = (accepted > known).then(|| encoded(self.shard, self.stored)).transpose()?;
         let space = &self.shard.disk_space;
         self.return_when_synced(match space.is_reported && !space.is_enough() {
-            true => RegisterReply::VotedWithoutRoom { promised, newer },
+            true => RegisterReply::VotedWithoutRoom { promised, newer, movable_bytes: space.movable_bytes() },
             false => RegisterReply::Voted { promised, newer },
         });
         Ok(())
@@ -289,11 +330,35 @@ impl RegisterStep<'_> {
     fn append(&mut self, register: Register, encoding: Option<&Bytes>) {
         let state = KeyState::from(register);
         let encoding = encoding.cloned().unwrap_or_else(|| state.encode());
-        if self.shard.disk_space.has_growth_in_flight() {
-            let old_bytes = decode(self.stored).map_or(0, |old| old.encode().len());
-            self.shard.disk_space.note_shrinkage(old_bytes.saturating_sub(encoding.len()) as u64);
+        if self.shard.disk_space.is_low() {
+            self.note_space(&state, encoding.len());
         }
         self.shard.append(self.key, &state, &encoding, self.stored, self.out);
+    }
+
+    /// Accounts for the replacement of the stored register.
+    fn note_space(&mut self, new: &KeyState, encoded_bytes: usize) {
+        let space = &mut self.shard.disk_space;
+        space.note_logged(encoded_bytes as u64);
+        // The data of a page has counted as the edits of its collection.
+        if is_page_key(self.operation.key.as_bytes()) {
+            return;
+        }
+        let Ok(old) = decode(self.stored) else { return };
+        let key_bytes = self.operation.key.as_bytes().len();
+        let data_bytes = |state: &KeyState| {
+            let entry = state.register().and_then(Register::accepted).and_then(Proposal::tentative_entry);
+            entry.map_or(0, |entry| key_bytes + entry.value.payload_bytes())
+        };
+        let old_bytes = data_bytes(&old);
+        let new_bytes = data_bytes(new);
+        if new_bytes >= old_bytes {
+            space.note_growth((new_bytes - old_bytes) as u64);
+        } else {
+            // Data that is removed from pages stays on the disk.
+            let freed_bytes = old.encode().len().saturating_sub(encoded_bytes);
+            space.note_shrinkage(freed_bytes.min(old_bytes - new_bytes) as u64);
+        }
     }
 
     fn return_when_synced(&mut self, reply: RegisterReply) {

@@ -282,7 +282,7 @@ impl Replica {
                 if room.level == SpaceLevel::Low && !shard.disk_space.is_low() {
                     gc.walk.hurry();
                 }
-                shard.disk_space.set(now, room);
+                shard.disk_space.set(now, room, shard.config.shards);
                 shard.check_space_for_pins(out);
             }
             Fact::ClocksCompared(clocks) => shard.confirmed_base_ms = clocks.confirmed_base_ms,

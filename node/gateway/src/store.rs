@@ -22,12 +22,12 @@ mod first_attempt;
 mod identities;
 mod large_reads;
 mod mailbox;
-mod move_growth;
 mod peers;
 mod persistence;
 mod request;
 mod scope;
 mod shared;
+mod slowness;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -38,16 +38,16 @@ pub(crate) use abandoned::{Abandonment, GiveWaySignal, KeyClaim, WriteKind, Writ
 pub(crate) use access::OpenedConnection;
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub(crate) use delivery::transfer_time;
-pub(crate) use doubt::LONG_LOCK_WAIT_MAX;
 pub use error::StoreError;
 pub(crate) use exchange::{ReplyInbox, ReplySlot};
 pub(crate) use first_attempt::{BatchTime, FirstAttempt, KeyCommands};
 pub(crate) use large_reads::ListedElements;
 pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
-pub(crate) use persistence::{PERSISTENCE, Persistence};
+pub(crate) use persistence::{ClientPresence, PERSISTENCE, Persistence};
 pub use scope::{Scope, WatchLoop, Write};
 pub(crate) use shared::PAGES_MAX;
 pub use shared::SharedStore;
+pub(crate) use slowness::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, slow_attempt_time};
 pub(crate) use transaction::{Locks, PartDelivery};
 pub(crate) use waiting_clients::WaitingClient;
 pub use walk::{Walk, Walked};
@@ -359,7 +359,9 @@ impl Store {
         start_by: Instant,
         persistence: Persistence<'_>,
     ) -> Result<Executed, StoreError> {
+        // A shared request has no client for which it could outwait slow replicas.
         if let Some(command) = acknowledgements::sharable(&commands)
+            && !self.are_writes_slow()
             && let Some(result) = Box::pin(self.acknowledge(caller, keyspace, &key, command, start_by)).await
         {
             return result;

@@ -54,6 +54,8 @@ pub(super) struct RegisterCall {
     patience: Option<ForwardWait>,
     /// Whether an attempt that is not in `forwards` may have been proposed.
     is_proposed: bool,
+    /// Whether a proposal of this node that may still be decided has the request.
+    is_proposed_here: bool,
     /// Whether its last proposal has withheld it, until replies are confirmed.
     pub is_withheld: bool,
     /// Until when it may wait for another call to share its round.
@@ -107,7 +109,7 @@ impl Routed for RegisterCall {
             Ok(replies) => Next::Done(Ok(replies)),
             Err(setback) => {
                 // The failures of forwards were dropped while the proposer had the call.
-                self.is_proposed = self.may_be_proposed();
+                self.is_proposed |= self.awaits_forwards();
                 self.forwards.clear();
                 self.tried.push(ProposerRoute::direct(cx.view.config.me));
                 self.on_undecided(setback, preference, cx)
@@ -137,6 +139,7 @@ impl RegisterCall {
             forwards: Vec::new(),
             patience: None,
             is_proposed: false,
+            is_proposed_here: false,
             is_withheld: false,
             deferred_until: None,
             reported_at: requester.since,
@@ -156,8 +159,13 @@ impl RegisterCall {
 
     /// Records that the local proposer may have applied the request.
     pub fn mark_proposed(&mut self) {
-        self.is_proposed = true;
+        self.is_proposed_here = true;
         self.deferred_until = None;
+    }
+
+    /// Records that a later proposal of this node was decided without the request.
+    pub fn mark_superseded(&mut self) {
+        self.is_proposed_here = false;
     }
 
     /// Lets the call wait for another, if most of its time would still remain.
@@ -316,7 +324,7 @@ impl RegisterCall {
     }
 
     fn may_be_proposed(&self) -> bool {
-        self.is_proposed || self.awaits_forwards()
+        self.is_proposed || self.is_proposed_here || self.awaits_forwards()
     }
 
     /// Ends the call. Every failure passes through here, which enforces the invariant.

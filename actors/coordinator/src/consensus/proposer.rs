@@ -16,6 +16,7 @@ mod deferring;
 mod faults;
 mod large_proposals;
 mod setbacks;
+mod superseding;
 mod verdicts;
 
 use super::answer::Answer;
@@ -38,7 +39,7 @@ use crate::types::table::NEVER;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
-use anser_model::state::register::{Ballot, Register, Verdict};
+use anser_model::state::register::{Ballot, ProposalId, Register, Verdict};
 use anser_model::types::operation::Reply;
 use anser_model::{GcGeneration, KeyState, NodeId};
 use anser_proto::Tick;
@@ -84,6 +85,8 @@ struct Basis {
     gc_generation: GcGeneration,
     /// Whether the proposer has just won a round, so that it should need no new ballot.
     expects_ownership: bool,
+    /// See [`Round::refusers`].
+    refusers: Vec<NodeId>,
 }
 
 #[derive(Debug)]
@@ -103,6 +106,8 @@ pub(super) struct Proposer {
     is_durable: bool,
     /// Whether the last `Propose` has said that no quorum has room.
     has_lacked_room: bool,
+    /// Whether it supersedes a refused proposal.
+    is_superseding: bool,
     /// The state to merge with the next `Propose`, and the GC generation in which it was learned.
     learned: Option<(Register, GcGeneration)>,
     /// The end of a backoff. A rejected round continues until then, since it may still get a quorum.
@@ -131,6 +136,7 @@ impl Worker<RegisterCall> for Proposer {
             decided_upkeep: None,
             is_durable: false,
             has_lacked_room: false,
+            is_superseding: false,
             learned: None,
             restart_at: NEVER,
             setbacks: 0,
@@ -288,6 +294,11 @@ impl Proposer {
 
     /// Sends the batch, filled from the queue, to the local replica.
     fn propose(&mut self, prepared: Option<Ballot>, expects_ownership: bool, cx: &mut Cx<'_>) {
+        let basis = self.basis(prepared, expects_ownership, cx);
+        self.propose_on(basis, cx);
+    }
+
+    fn basis(&mut self, prepared: Option<Ballot>, expects_ownership: bool, cx: &Cx<'_>) -> Basis {
         // A learned state keeps the GC generation of its round, so that the replica refuses it after a later
         // one. It could otherwise bring back a value whose tombstone was collected meanwhile.
         let (learned, gc_generation) = match self.learned.take() {
@@ -296,7 +307,7 @@ impl Proposer {
             }
             None => (None, cx.view.gc_generation()),
         };
-        self.propose_on(Basis { prepared, learned, gc_generation, expects_ownership }, cx);
+        Basis { prepared, learned, gc_generation, expects_ownership, refusers: Vec::new() }
     }
 
     fn propose_on(&mut self, basis: Basis, cx: &mut Cx<'_>) {
@@ -325,21 +336,23 @@ impl Proposer {
         if basis.prepared.is_none() && self.defer(cx) {
             return;
         }
+        self.is_superseding = basis.supersedes();
         // Pages may be missing only because the local root is outdated. A proposal without requests reads no
         // page, and decides the current root (I-70).
         let requests = if self.faults.needs_root {
             Vec::new()
         } else {
-            self.queue.batched().map(RegisterCall::next_attempt).collect()
+            self.queue.batched().map(|call| self.check_move(call.next_attempt(), cx)).collect()
         };
         let pages = self.faults.working_set.pages(&self.target, cx.view);
-        self.has_lacked_room = self.target.lacks_room(cx.view);
+        self.has_lacked_room = self.is_superseding || self.target.lacks_room(cx.view);
         let action = RegisterAction::Propose {
             requests,
             learned: basis.learned.clone(),
             prepared: basis.prepared,
             pages,
             lacks_room: self.has_lacked_room,
+            supersedes: self.is_superseding,
         };
         self.ask_local(basis.gc_generation, action, cx);
         self.stage = Stage::Proposing(basis);
@@ -361,14 +374,19 @@ impl Proposer {
             // The replica does not own the key, and has applied nothing. A quorum must first promise its new
             // ballot, and report any proposal that the replica has missed.
             (RegisterReply::Preparing { ballot, known, gc_generation }, Stage::Proposing(basis)) => {
+                let refusers = core::mem::take(&mut basis.refusers);
+                // The refusing replicas must return their state, although it is older.
+                let known = if refusers.is_empty() { known } else { ProposalId::default() };
                 // A rival has prepared since this proposer's last round, and needs time to finish.
                 let send_at = if basis.expects_ownership { self.on_rejected(cx) } else { now };
                 cx.out.count(Count::Register(RegisterCount::Prepare));
                 let action = RegisterAction::Prepare { ballot, known };
-                self.stage = Stage::Preparing(self.begin_round(ballot, gc_generation, action, send_at, cx));
+                self.stage =
+                    Stage::Preparing(self.begin_round(ballot, gc_generation, action, refusers, send_at, cx));
             }
             // The replica has applied the batch. The verdicts are held back until a quorum has the new state.
             (RegisterReply::Proposed { id, state, verdicts, gc_generation }, Stage::Proposing(basis)) => {
+                let refusers = core::mem::take(&mut basis.refusers);
                 let has_reached_quorum = basis.expects_ownership;
                 self.allow_transfer(state.len(), has_reached_quorum, now);
                 // Even if this round fails, another proposer may find the state and decide it. The applied
@@ -377,8 +395,8 @@ impl Proposer {
                 self.parking.on_proposed(&state);
                 // A flush or a sweep must wait for the decision, since a rival may replace this proposal.
                 self.proposed_upkeep = DueUpkeep::of(&state, cx.now.wall_ms);
-                let round =
-                    self.begin_round(id.ballot, gc_generation, RegisterAction::Accept { state }, now, cx);
+                let action = RegisterAction::Accept { state };
+                let round = self.begin_round(id.ballot, gc_generation, action, refusers, now, cx);
                 self.stage = Stage::Accepting(round, verdicts);
             }
             // The local replica has kept the proposal until the last vote, so the batch is decided.
@@ -409,6 +427,7 @@ impl Proposer {
         ballot: Ballot,
         gc_generation: GcGeneration,
         action: RegisterAction,
+        refusers: Vec<NodeId>,
         send_at: Tick,
         cx: &mut Cx<'_>,
     ) -> Round {
@@ -416,6 +435,7 @@ impl Proposer {
         cx.view.learn_gc_generation(gc_generation);
         let mut round =
             Round::new(ballot, gc_generation, self.target.request(gc_generation, action), send_at);
+        round.refusers = refusers;
         round.send_due(&self.target, self.header, cx);
         round
     }
@@ -456,6 +476,7 @@ impl Proposer {
         let ballot = round.ballot;
         let gc_generation = round.gc_generation;
         let learned = core::mem::take(&mut round.learned);
+        let refusers = core::mem::take(&mut round.refusers);
         self.round_us = cx.now.tick.since_us(round.began);
         if let Stage::Accepting(_, verdicts) = &mut self.stage {
             // A quorum has accepted, so a minority's rejection no longer calls for a restart.
@@ -467,7 +488,8 @@ impl Proposer {
             // A quorum has promised. Its highest proposal may be decided, so the batch must build on it
             // (I-32).
             self.learned = Some((learned, gc_generation));
-            self.propose(Some(ballot), true, cx);
+            let basis = Basis { refusers, ..self.basis(Some(ballot), true, cx) };
+            self.propose_on(basis, cx);
         }
     }
 }

@@ -24,6 +24,11 @@ use smallvec::SmallVec;
 pub(super) const RESEND_US_MIN: u64 = 200_000;
 /// The longest such wait.
 const RESEND_US_MAX: u64 = 2_000_000;
+/// After this many copies, a silent replica no longer counts as a way to avoid the last resort.
+const PATIENT_SENDS: u8 = 2;
+/// A larger proposal that has surprised full disks is superseded without asking for their reserves. A second
+/// transfer could outlast its calls, and leave them in doubt.
+const RESERVE_ASKED_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug)]
 pub(super) struct Round {
@@ -35,6 +40,9 @@ pub(super) struct Round {
     pub learned: Register,
     /// Whether every quorum needs a replica that has refused the message for lack of space.
     pub is_stopped_by_space: bool,
+    /// The replicas that have refused the proposal which this round supersedes; usually none. Only they are
+    /// asked for a promise, and they must be a majority by themselves (I-420).
+    pub refusers: Vec<NodeId>,
     message: ReplicaRequest,
     voters: SmallVec<[NodeId; 2]>,
     /// The replicas that refused the last copy of the message.
@@ -43,7 +51,7 @@ pub(super) struct Round {
     space_refusals: BTreeMap<NodeId, u8>,
     /// How often the message was sent before it let replicas use their reserve.
     plain_sends: u8,
-    /// Those that have refused again, although they could use their reserve.
+    /// Those that have refused, although they could use their reserve.
     without_reserve: Vec<NodeId>,
     /// Whether every quorum needs one of those.
     is_out_of_reserve: bool,
@@ -63,6 +71,7 @@ impl Round {
             gc_generation,
             began: send_at,
             learned: Register::default(),
+            refusers: Vec::new(),
             message,
             voters: SmallVec::new(),
             refused: Vec::new(),
@@ -94,6 +103,11 @@ impl Round {
         if target.lacks_room(cx.view) || (is_overdue && !self.space_refusals.is_empty()) {
             self.ask_for_reserve(cx.view);
         }
+        if self.is_out_of_reserve
+            || (is_to_all && self.sends >= PATIENT_SENDS && !self.without_reserve.is_empty())
+        {
+            self.ask_as_last_resort();
+        }
         self.plain_sends = self.plain_sends.saturating_add(self.may_ask_for_reserve(cx.view).into());
         if is_to_all {
             let wait_us = backoff(RESEND_US_MIN, RESEND_US_MAX, self.sends.into());
@@ -103,7 +117,8 @@ impl Round {
         }
         for node in target.plan.replicas.iter().map(|replica| replica.node) {
             let is_due = (is_to_all || self.refused.contains(&node)) && !self.voters.contains(&node);
-            if is_due && node != cx.view.config.me && !cx.view.is_dead(&node) {
+            let is_asked = !self.excludes_proposer() || self.refusers.contains(&node);
+            if is_due && is_asked && node != cx.view.config.me && !cx.view.is_dead(&node) {
                 cx.view.ask(node, header, self.message.clone(), cx.out);
             }
         }
@@ -116,8 +131,46 @@ impl Round {
             && let ReplicaRequest::Register(request) = &mut self.message
             && let RegisterAction::Accept { state } = &mut request.action
         {
-            request.action = RegisterAction::AcceptFromReserve { state: core::mem::take(state) };
+            request.action =
+                RegisterAction::AcceptFromReserve { state: core::mem::take(state), is_last_resort: false };
         }
+    }
+
+    fn ask_as_last_resort(&mut self) {
+        if let ReplicaRequest::Register(request) = &mut self.message
+            && let RegisterAction::AcceptFromReserve { is_last_resort, .. } = &mut request.action
+        {
+            *is_last_resort = true;
+        }
+    }
+
+    fn action(&self) -> Option<&RegisterAction> {
+        let ReplicaRequest::Register(request) = &self.message else { return None };
+        Some(&request.action)
+    }
+
+    fn asks_for_reserve(&self) -> bool {
+        matches!(self.action(), Some(RegisterAction::AcceptFromReserve { .. }))
+    }
+
+    /// Whether this is the `Prepare` round of a supersession.
+    fn excludes_proposer(&self) -> bool {
+        !self.refusers.is_empty() && matches!(self.action(), Some(RegisterAction::Prepare { .. }))
+    }
+
+    /// The replicas that have no room for the proposal, if they are a majority. A proposal that supersedes
+    /// another adds no data, so a further supersession would gain nothing.
+    pub fn refusing_majority(&self, target: &Target) -> Option<Vec<NodeId>> {
+        // Only an `Accept` has plain copies, and only from protocol 7.
+        let is_large_surprise =
+            self.plain_sends > 0 && self.message.payload_bytes() > RESERVE_ASKED_BYTES_MAX;
+        let refusers = match (is_large_surprise, self.asks_for_reserve()) {
+            (true, _) => self.space_refusals.keys().copied().collect(),
+            (false, true) => self.without_reserve.clone(),
+            (false, false) => return None,
+        };
+        let may_supersede = self.refusers.is_empty() && target.is_majority(|node| refusers.contains(node));
+        may_supersede.then_some(refusers)
     }
 
     /// Counts a replica's reply, with the state that it returned. Returns false if it is not a vote.
@@ -151,27 +204,29 @@ impl Round {
     fn note_full_disk(&mut self, node: NodeId, target: &Target, view: &View) {
         let needs_one_of =
             |full: &[NodeId]| !target.is_quorum(view, |node| !full.contains(node) && !view.is_dead(node));
+        let asks_for_reserve = self.asks_for_reserve();
         let refusals = self.space_refusals.entry(node).or_default();
         *refusals = refusals.saturating_add(1);
         // A refusal does not name its copy, and those of the earlier copies may arrive late.
-        let could_use_reserve = *refusals > self.plain_sends;
+        let could_use_reserve = *refusals > self.plain_sends && (asks_for_reserve || *refusals > 1);
         if *refusals == 1 {
             self.is_stopped_by_space = needs_one_of(&Vec::from_iter(self.space_refusals.keys().copied()));
-        } else if could_use_reserve && !self.without_reserve.contains(&node) {
+        }
+        if could_use_reserve && !self.without_reserve.contains(&node) {
             self.without_reserve.push(node);
             self.is_out_of_reserve = needs_one_of(&self.without_reserve);
         }
     }
 
     fn may_ask_for_reserve(&self, view: &View) -> bool {
-        let ReplicaRequest::Register(request) = &self.message else { return false };
-        matches!(request.action, RegisterAction::Accept { .. })
+        matches!(self.action(), Some(RegisterAction::Accept { .. }))
             && view.protocol.supports(Capability::SpaceReports)
     }
 
     /// Whether the voters form a quorum with the local replica.
     pub fn has_quorum(&self, target: &Target, view: &View) -> bool {
         target.is_quorum(view, |node| self.voters.contains(node))
+            && (!self.excludes_proposer() || self.has_remote_majority(target))
     }
 
     /// Whether the voters would form a quorum without the local replica, if one of them proposed.

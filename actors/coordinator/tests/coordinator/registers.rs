@@ -45,6 +45,8 @@ struct Bank {
     floor: Hlc,
     /// The replicas whose disk space is low.
     low: Vec<u8>,
+    /// The size of the largest register that those accept from their reserve.
+    movable_bytes: u64,
     /// Whether the replicas have a waiter for the key.
     is_watched: bool,
     /// Every message that [`Bank::run`] has delivered.
@@ -89,6 +91,7 @@ impl Bank {
             gc_generation: GcGeneration(0),
             floor: Hlc::default(),
             low: Vec::new(),
+            movable_bytes: u64::MAX,
             is_watched: false,
             log: Vec::new(),
             requests: 0,
@@ -195,6 +198,7 @@ impl Bank {
         let is_watched = self.is_watched;
         let proposer = self.proposer(self.owner);
         let is_low = self.low.contains(&message.to.node.0[0]);
+        let movable_bytes = self.movable_bytes;
         let register = self.registers.entry(message.to.node.0[0]).or_default();
         let (place, action) = match &message.body {
             Body::Replicate(ReplicaRequest::Register(request)) => (request.place, Some(&request.action)),
@@ -213,7 +217,7 @@ impl Bank {
             let newer = (register.accepted_id() > known).then(|| encode(register));
             let promised = register.promised();
             if is_low {
-                RegisterReply::VotedWithoutRoom { promised, newer }
+                RegisterReply::VotedWithoutRoom { promised, newer, movable_bytes }
             } else {
                 RegisterReply::Voted { promised, newer }
             }
@@ -221,14 +225,22 @@ impl Bank {
         let reply = match action {
             RegisterAction::Prepare { ballot, known } => vote(Register::promise(*ballot), *known),
             RegisterAction::Accept { .. } if is_low => return vec![Body::Refused(Refusal::DiskFull)],
-            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
+            RegisterAction::AcceptFromReserve { state, is_last_resort: false }
+                if is_low && state.len() as u64 > movable_bytes =>
+            {
+                return vec![Body::Refused(Refusal::DiskFull)];
+            }
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state, .. } => {
                 vote(decode(state), decode(state).accepted_id())
             }
             RegisterAction::Read => RegisterReply::State { state: encode(register), owner, gc_generation },
             RegisterAction::Confirm { owner: sent } if *sent == owner => RegisterReply::Confirmed,
             RegisterAction::Confirm { .. } => RegisterReply::OwnerChanged,
             RegisterAction::FindWaiters => RegisterReply::Waiters { exist: is_watched },
-            RegisterAction::Propose { requests, learned, prepared, lacks_room, .. } => {
+            RegisterAction::Propose { requests, learned, prepared, lacks_room, supersedes, .. } => {
+                if *supersedes && *prepared == Some(register.promised()) {
+                    *register = Register::promise(register.promised());
+                }
                 let proposer = ProposingReplica { room: Room::of(*lacks_room, is_low), ..proposer };
                 register.merge(&learned.as_ref().map(decode).unwrap_or_default());
                 let stored = register.clone();
@@ -358,6 +370,7 @@ fn label(message: &Envelope) -> (u8, &'static str) {
         RegisterAction::Confirm { .. } => "confirm",
         RegisterAction::Prepare { .. } => "prepare",
         RegisterAction::Accept { .. } => "accept",
+        RegisterAction::AcceptFromReserve { is_last_resort: true, .. } => "last resort",
         RegisterAction::AcceptFromReserve { .. } => "accept from reserve",
         RegisterAction::FindWaiters => "find waiters",
     };

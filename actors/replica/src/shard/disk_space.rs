@@ -1,19 +1,29 @@
 //! Restricts writes, and flushes early, when disk space is low.
+//!
+//! Invariant (I-421): moves leave compaction its share of the reserve. If other data has taken that share,
+//! they add a bounded size, until the disk has regained it.
 
 use anser_machine::{Now, SpaceLevel};
 use anser_proto::Tick;
 
 /// Interval between memtable flushes while disk space is low.
 const FLUSH_INTERVAL_MS: u64 = 5_000;
-/// While space is low, [`SpaceEffect::GcPrerequisite`] leaves compaction this much: the largest SSTable.
+/// Compaction's share, which other data leaves free while space is low: the largest SSTable.
 const COMPACTION_BYTES_MIN: u64 = 64 << 20;
-/// The net growth of registers that a shard always accepts once compaction's share is reached. It is the
-/// room for work in flight: proposals that were made before their proposers knew of the shortage, and moves.
-/// Refusing one would also stop the removals from its key, since every later proposal includes it.
-const IN_FLIGHT_BYTES_MIN: u64 = 4 << 20;
-/// That room grows to the writable space divided by this number, since one proposal can be much larger. The
-/// space is measured again as it shrinks, so growth stops before the disk refuses removals too.
-const IN_FLIGHT_PARTS: u64 = 2;
+/// New data may take this part (one in n) of the space that is left for it. It is logged and then flushed,
+/// and other shards write too.
+const SPACE_PARTS: u64 = 2;
+/// The range of the *loan*: the space for moves on a disk that other data has filled beyond compaction's
+/// share. Waiting would gain nothing there, and would stop all workers.
+const LOAN_BYTES_MIN: u64 = 64 << 10;
+const LOAN_BYTES_MAX: u64 = 48 << 20;
+/// The loan on a disk that had that share when the moves began. It only keeps small jobs from waiting.
+const SMALL_LOAN_BYTES: u64 = 1 << 20;
+/// A removal repays at most this much of the loan. Small jobs that are finished cost no more space than pops,
+/// whereas large ones leave garbage.
+const REPAID_BYTES_MAX: u64 = 16 << 10;
+/// The growth that is always accepted as a last resort.
+const LAST_RESORT_BYTES_MIN: u64 = 4 << 20;
 
 /// The effect of a write on disk space, which decides whether it is accepted while space is low.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +35,8 @@ pub(crate) enum SpaceEffect {
     GcPrerequisite,
     /// It enlarges a register by this many bytes, in a proposal that cannot be decided without this replica.
     NeededGrowth(u64),
+    /// Likewise, and a refusal would block the key, since its proposal cannot be superseded.
+    UnavoidableGrowth(u64),
     /// It adds any other data.
     Data,
 }
@@ -40,8 +52,16 @@ pub(crate) struct ShardSpace {
     /// The next early flush. Only deletes are accepted at a low level, and they would take long to fill a
     /// memtable; compaction can reclaim space only once they are in SSTables.
     flush_due_at: Option<Tick>,
-    /// The part of the room for work in flight that is used.
-    in_flight_bytes: u64,
+    /// The size of the registers that were logged since the last measurement.
+    unmeasured_bytes: u64,
+    /// The data that registers have gained during this shortage, as far as the disk has lost space.
+    borrowed_bytes: u64,
+    /// The writable space before that gain.
+    peak_bytes: u64,
+    /// Whether compaction had its share then.
+    had_share: bool,
+    /// The number of shards that share the loan.
+    shards: u64,
     /// Whether votes report a shortage, and proposers say when they need the reserve.
     pub is_reported: bool,
 }
@@ -53,20 +73,32 @@ impl ShardSpace {
         free_bytes: u64::MAX,
         writable_bytes: u64::MAX,
         flush_due_at: None,
-        in_flight_bytes: 0,
+        unmeasured_bytes: 0,
+        borrowed_bytes: 0,
+        peak_bytes: 0,
+        had_share: true,
+        shards: 1,
         is_reported: false,
     };
     /// For a disk that has become read-only.
     pub const NONE: ShardSpace =
         ShardSpace { level: SpaceLevel::Full, free_bytes: 0, writable_bytes: 0, ..ShardSpace::ENOUGH };
 
-    pub fn set(&mut self, now: Now, space: anser_machine::DiskSpace) {
+    pub fn set(&mut self, now: Now, space: anser_machine::DiskSpace, shards: u32) {
         if space.level != self.level {
             self.flush_due_at = (space.level == SpaceLevel::Low).then(|| now.tick.plus_ms(FLUSH_INTERVAL_MS));
         }
+        let lost_bytes = self.peak_bytes.saturating_sub(space.writable_bytes);
+        self.borrowed_bytes = self.borrowed_bytes.min(lost_bytes);
         if space.level == SpaceLevel::Enough {
-            self.in_flight_bytes = 0;
+            self.borrowed_bytes = 0;
         }
+        if self.borrowed_bytes == 0 {
+            self.peak_bytes = space.writable_bytes;
+            self.had_share = space.free_bytes >= COMPACTION_BYTES_MIN;
+        }
+        self.unmeasured_bytes = 0;
+        self.shards = shards.max(1).into();
         self.level = space.level;
         self.free_bytes = space.free_bytes;
         self.writable_bytes = space.writable_bytes;
@@ -93,9 +125,10 @@ impl ShardSpace {
             SpaceLevel::Low => match footprint() {
                 SpaceEffect::Removal => true,
                 SpaceEffect::GcPrerequisite => self.free_bytes >= COMPACTION_BYTES_MIN,
-                SpaceEffect::NeededGrowth(bytes) => {
-                    self.spares_compaction(bytes)
-                        || self.in_flight_bytes + bytes <= self.in_flight_bytes_max()
+                SpaceEffect::NeededGrowth(bytes) => bytes <= self.movable_bytes(),
+                SpaceEffect::UnavoidableGrowth(bytes) => {
+                    let left_bytes = self.writable_bytes.saturating_sub(self.unmeasured_bytes);
+                    bytes <= LAST_RESORT_BYTES_MIN.max(left_bytes / SPACE_PARTS)
                 }
                 SpaceEffect::Data => false,
             },
@@ -103,32 +136,36 @@ impl ShardSpace {
         }
     }
 
-    /// Accounts for an admitted [`SpaceEffect::NeededGrowth`].
-    pub fn note_growth(&mut self, bytes: u64) {
-        if self.spares_compaction(bytes) {
-            // The next measurement may be too late for a burst of proposals.
-            self.free_bytes -= bytes;
-        } else {
-            self.in_flight_bytes += bytes;
-        }
+    /// The size by which a register may grow now, while space is low.
+    pub fn movable_bytes(&self) -> u64 {
+        let spare_bytes = self.free_bytes.saturating_sub(COMPACTION_BYTES_MIN) / SPACE_PARTS;
+        spare_bytes.saturating_sub(self.unmeasured_bytes).max(self.loan_left_bytes())
     }
 
-    /// Whether registers that shrink make room for work in flight.
-    pub fn has_growth_in_flight(&self) -> bool {
-        self.in_flight_bytes > 0
+    /// The loan ends once the disk has lost that much space, and the shard's registers have gained their
+    /// part of it. The first alone can be due to other files, and the second can be compacted already.
+    fn loan_left_bytes(&self) -> u64 {
+        let loan_bytes_max = if self.had_share { SMALL_LOAN_BYTES } else { LOAN_BYTES_MAX };
+        let loan_bytes = (self.peak_bytes / SPACE_PARTS).clamp(LOAN_BYTES_MIN, loan_bytes_max);
+        let lost_bytes = self.peak_bytes.saturating_sub(self.writable_bytes) + self.unmeasured_bytes;
+        let by_space = loan_bytes.saturating_sub(lost_bytes);
+        let by_data = (loan_bytes / self.shards).saturating_sub(self.borrowed_bytes);
+        by_space.max(by_data)
+    }
+
+    /// Accounts for a logged register, since the next measurement may be too late for a burst.
+    pub fn note_logged(&mut self, bytes: u64) {
+        self.unmeasured_bytes += bytes;
+    }
+
+    /// Accounts for data that a register has gained.
+    pub fn note_growth(&mut self, bytes: u64) {
+        self.borrowed_bytes += bytes;
     }
 
     /// Accounts for a register that has shrunk, as the destination of a move does once its job is done.
     pub fn note_shrinkage(&mut self, bytes: u64) {
-        self.in_flight_bytes = self.in_flight_bytes.saturating_sub(bytes);
-    }
-
-    fn in_flight_bytes_max(&self) -> u64 {
-        IN_FLIGHT_BYTES_MIN.max(self.writable_bytes / IN_FLIGHT_PARTS)
-    }
-
-    fn spares_compaction(&self, bytes: u64) -> bool {
-        self.free_bytes >= COMPACTION_BYTES_MIN + bytes
+        self.borrowed_bytes = self.borrowed_bytes.saturating_sub(bytes.min(REPAID_BYTES_MAX));
     }
 
     pub fn flush_due_at(&self) -> Option<Tick> {

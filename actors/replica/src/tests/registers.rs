@@ -113,6 +113,7 @@ fn propose(request: Request, prepared: Option<Ballot>) -> RegisterAction {
         prepared,
         pages: Pages::default(),
         lacks_room: false,
+        supersedes: false,
     }
 }
 

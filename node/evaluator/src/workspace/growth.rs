@@ -11,9 +11,9 @@ use anser_model::types::operation::Command;
 const MOVE_GROWTH_BYTES_MAX: usize = 1 << 20;
 
 impl Workspace {
-    /// The change in size by the writes of this workspace or fork, if they are a move: they add no data, or
-    /// little while they consume a key's data. `before` is a clone from before those writes.
-    pub fn move_growth_since(&self, before: &Workspace) -> Option<isize> {
+    /// Whether the writes of this workspace or fork are a move: they add no data, or little while they
+    /// consume a key's data. `before` is a clone from before those writes.
+    pub fn is_move_since(&self, before: &Workspace) -> bool {
         let mut old_bytes = 0;
         let mut new_bytes = 0;
         let mut has_consumed = false;
@@ -26,8 +26,7 @@ impl Workspace {
             new_bytes += new;
         }
         let growth_bytes_max = if has_consumed { MOVE_GROWTH_BYTES_MAX } else { 0 };
-        let is_move = new_bytes <= old_bytes + growth_bytes_max;
-        is_move.then(|| new_bytes.cast_signed() - old_bytes.cast_signed())
+        new_bytes <= old_bytes + growth_bytes_max
     }
 
     fn stored_bytes(&self, key: &Key) -> usize {
@@ -70,7 +69,7 @@ mod tests {
             for command in commands.split("; ") {
                 fork.run(&step(command)).unwrap();
             }
-            assert_eq!(fork.move_growth_since(&workspace).is_some(), expected, "{commands:.60}");
+            assert_eq!(fork.is_move_since(&workspace), expected, "{commands:.60}");
         }
     }
 }

@@ -33,6 +33,7 @@ mod per_key;
 mod plan;
 mod request;
 mod revision;
+mod room_wait;
 mod sketches;
 #[cfg(test)]
 mod tests;

@@ -61,6 +61,9 @@ pub enum StoreError {
     /// The replicas' disks are nearly full.
     #[error("the disks of the key's replicas are nearly full; nothing was changed; delete keys or add space")]
     DiskFull,
+    /// The replicas have no room for a move until compaction has freed some.
+    #[error("the disks of the key's replicas are nearly full; nothing was changed; delete keys or add space")]
+    NoRoomForMove,
     /// The caller's password was changed or removed, or its certificate is no longer valid.
     #[error("the password or certificate of this connection is no longer valid; authenticate again")]
     LoginExpired,
@@ -117,7 +120,7 @@ impl StoreError {
             StoreError::WaitedTooLong | StoreError::Locked | StoreError::Overloaded => Cause::Overloaded,
             StoreError::NotReady => Cause::NotServing,
             StoreError::Unknown(_) => Cause::UnknownOutcome,
-            StoreError::DiskFull => Cause::DiskFull,
+            StoreError::DiskFull | StoreError::NoRoomForMove => Cause::DiskFull,
             StoreError::LoginExpired => Cause::LoginRequired,
             StoreError::Revoked(_) | StoreError::NoGrant { .. } => Cause::Forbidden,
             StoreError::Refused(cause, _) => *cause,

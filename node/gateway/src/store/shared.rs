@@ -8,14 +8,13 @@ use super::bulk_writes::BulkWrites;
 use super::identities::Identities;
 use super::large_reads::LargeReads;
 use super::mailbox::Mailboxes;
-use super::move_growth::MoveGrowth;
 use super::waiting_clients::LateThreads;
 use crate::auth::{Authenticator, Secrets};
 use crate::config::Config;
 use crate::metrics::Metrics;
 use anser_quic::LogLimiter;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use tokio::sync::{Mutex, Semaphore};
 
 /// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
@@ -34,7 +33,6 @@ pub(super) struct NodeWide {
     pub admission: RequestPermits,
     pub large_reads: LargeReads,
     pub bulk_writes: BulkWrites,
-    pub move_growth: MoveGrowth,
     pub abandoned: Arc<AbandonedWrites>,
     pub late_threads: LateThreads,
     pub pages: Semaphore,
@@ -42,6 +40,8 @@ pub(super) struct NodeWide {
     pub creation: Mutex<()>,
     /// The tick at which to ask the node again whether it serves.
     pub serving_until: AtomicU64,
+    /// The tick until which the replicas count as [slow](super::slowness).
+    pub slow_until: AtomicU64,
     /// Keyed by the reason and the client's name.
     pub warnings: LogLimiter<(&'static str, String)>,
 }
@@ -50,6 +50,8 @@ pub(super) struct NodeWide {
 #[repr(align(128))]
 pub(super) struct RequestPermits {
     pub free: Semaphore,
+    /// The number of requests that wait for permits.
+    pub waiting: AtomicUsize,
 }
 
 impl SharedStore {
@@ -60,15 +62,18 @@ impl SharedStore {
             metrics: Metrics::register(),
             authenticator: Authenticator::new(&config, secrets, Arc::clone(&mailboxes.tls)),
             identities: Identities::new(writer),
-            admission: RequestPermits { free: Semaphore::new(config.requests_max) },
+            admission: RequestPermits {
+                free: Semaphore::new(config.requests_max),
+                waiting: AtomicUsize::new(0),
+            },
             large_reads: LargeReads::new(),
             bulk_writes: BulkWrites::default(),
-            move_growth: MoveGrowth::default(),
             abandoned: Arc::default(),
             late_threads: LateThreads::new(mailboxes.threads()),
             pages: Semaphore::new(PAGES_MAX),
             creation: Mutex::new(()),
             serving_until: AtomicU64::new(0),
+            slow_until: AtomicU64::new(0),
             warnings: LogLimiter::default(),
             mailboxes,
             config,

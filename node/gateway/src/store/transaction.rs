@@ -9,7 +9,9 @@ use crate::auth::Caller;
 use crate::cause::Cause;
 use anser_model::ring::Permission;
 use anser_model::state::register::commits_block;
-use anser_model::types::operation::{Command, Environment, PieceCommand, Reply, Revision};
+use anser_model::types::operation::{
+    Command, Environment, Image, PieceCommand, Reply, Revision, TransactionCommand,
+};
 use anser_model::{Hlc, Key};
 use anser_proto::Tick;
 use anser_proto::consensus::limits::TransactionLimit;
@@ -138,13 +140,24 @@ impl Store {
 
     /// Whether the nearest replica of a key shows the lock of a transaction that may keep it for seconds.
     pub(crate) async fn has_long_lock(&self, caller: &Caller, keyspace: &Keyspace, key: &Key) -> bool {
-        if !keyspace.is_linearizable {
-            return false;
-        }
+        keyspace.is_linearizable
+            && self.peek_at(caller, keyspace, key).await.is_some_and(|image| image.is_long_lock)
+    }
+
+    /// The image at the nearest replica of a linearizable key, if that answers promptly.
+    pub(super) async fn peek_at(
+        &self,
+        caller: &Caller,
+        keyspace: &Keyspace,
+        key: &Key,
+    ) -> Option<Box<Image>> {
         let delivery =
             StoreDelivery { timeout: Some(LOCK_PEEK_TIMEOUT), ..StoreDelivery::read(caller, keyspace, None) };
         let peeked = self.deliver(delivery, key.clone(), vec![Command::Piece(PieceCommand::Peek)]).await;
-        peeked.is_ok_and(|peeked| matches!(&peeked.replies[..], [Reply::Image(image)] if image.is_long_lock))
+        match peeked.ok()?.replies.pop()? {
+            Reply::Image(image) => Some(image),
+            _ => None,
+        }
     }
 
     /// Runs one request of an admitted transaction.
@@ -158,17 +171,35 @@ impl Store {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         // A restart recovers from any other step in doubt.
         let is_decisive = commits_block(&commands);
+        let is_move = is_move && commands.iter().any(Command::stores_data);
+        let may_await_room = is_move && self.may_extend_requests() && !only_overwrites(&commands);
         let delivery = StoreDelivery {
             is_write: !commands.iter().all(Command::is_read),
             bytes,
             persistence: is_decisive.then_some(persistence),
             timeout: Some(timeout + transfer_time(bytes)),
-            is_move: is_move && commands.iter().any(Command::stores_data),
+            is_move,
             ..StoreDelivery::read(caller, keyspace, None)
         };
+        let started = is_decisive.then(Instant::now);
         let result = self.deliver(delivery, key, commands).await;
-        result.map_err(|error| PartError { maybe_applied: error.is_unknown(), error })
+        // The other steps may have waited for locks.
+        if let Some(started) = started.filter(|_| result.is_ok()) {
+            self.record_write_time(started.elapsed(), bytes);
+        }
+        result.map_err(|error| {
+            let awaits_room = may_await_room && error.cause() == Cause::DiskFull;
+            let error = if awaits_room { StoreError::NoRoomForMove } else { error };
+            PartError { maybe_applied: error.is_unknown(), error }
+        })
     }
+}
+
+/// Whether a request is a whole call on one key, and removes nothing. That is no move, although it adds no
+/// data. It also takes no lock, whose refusal would reveal a disk that is completely full.
+fn only_overwrites(commands: &[Command]) -> bool {
+    let [Command::Transaction(step), writes @ ..] = commands else { return false };
+    matches!(**step, TransactionCommand::Apply { .. }) && writes.iter().all(Command::stores_data)
 }
 
 impl Locks<'_> {

@@ -9,7 +9,7 @@ use crate::rng::SimRng;
 use anser_machine::{DiskSpace, Fact, SpaceLevel};
 
 /// Upper bound on the free space that a nearly full disk reports for compaction.
-pub(super) const LOW_SPACE_BYTES: u64 = 40_000;
+pub(crate) const LOW_SPACE_BYTES: u64 = 40_000;
 /// The free space of a disk that has just begun to use its reserve.
 const RESERVE_BYTES: u64 = 1 << 30;
 

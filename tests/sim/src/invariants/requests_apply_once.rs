@@ -45,7 +45,7 @@ pub(crate) fn check_repeated(rid: &RequestId, first: &[Reply], repeated: &[Reply
 
 /// Checks a request that has been proposed, or has failed.
 pub(crate) fn check_failure(rid: &RequestId, request: &RequestHistory) -> Result<(), String> {
-    if request.is_proposed && request.is_failed {
+    if request.proposed_in.is_some() && request.is_failed {
         return Err(format!("request {} failed, but was proposed", short_id(rid)));
     }
     Ok(())

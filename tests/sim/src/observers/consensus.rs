@@ -36,6 +36,7 @@ struct Batch {
     epoch: RingVersion,
     requests: Vec<Request>,
     learned: ProposalId,
+    supersedes: bool,
 }
 
 /// The observer's own state.
@@ -119,13 +120,19 @@ impl Consensus {
         let vote =
             |subject| Asked::Vote { phase: Phase { slot, subject, epoch, gc_generation }, may_use_reserve };
         let asked = match &request.action {
-            RegisterAction::Propose { requests, learned, .. } => {
+            RegisterAction::Propose { requests, learned, supersedes, .. } => {
                 let learned =
                     learned.as_ref().map(|state| register_of(state).accepted_id()).unwrap_or_default();
-                Asked::Propose(Batch { slot, epoch, requests: requests.clone(), learned })
+                Asked::Propose(Batch {
+                    slot,
+                    epoch,
+                    requests: requests.clone(),
+                    learned,
+                    supersedes: *supersedes,
+                })
             }
             RegisterAction::Prepare { ballot, .. } => vote(Subject::Promise(*ballot)),
-            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state, .. } => {
                 vote(Subject::Proposal(register_of(state).accepted_id()))
             }
             RegisterAction::Read | RegisterAction::Confirm { .. } | RegisterAction::FindWaiters => return,
@@ -198,7 +205,7 @@ fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId
         if request.is_cleanup() {
             continue;
         }
-        observe_verdict(view, request, verdict);
+        observe_verdict(view, (batch.slot, id), request, verdict);
         if let Verdict::Replied(replies) = verdict {
             // The retry of a step gets only this part again.
             results.push((request.rid, request.recorded_part(replies).to_vec()));
@@ -208,6 +215,11 @@ fn observe_proposed(view: &mut View<'_>, n: usize, batch: &Batch, id: ProposalId
     let is_batched = results.len() > 1;
     let is_shared = !results.is_empty() && batch.requests.iter().any(Request::is_deferrable);
     view.recorder.sometimes_if(Situation::CleanupShared, is_shared);
+    view.recorder.sometimes_if(Situation::ProposalSuperseded, batch.supersedes);
+    if batch.supersedes {
+        view.oracle.registers.lineage(slot).proposals.get_mut(&id).expect("a seen proposal").parent =
+            batch.learned;
+    }
     view.oracle.registers.lineage(slot).report(id, batch.learned, results);
     if view.profile.has_queues {
         job_queues::observe_proposed(view, slot, id, &batch.requests, verdicts);
@@ -249,7 +261,7 @@ fn is_read_of_absent_key(request: &Request, verdict: &Verdict) -> bool {
 }
 
 /// Observes the verdict on one attempt of a write.
-fn observe_verdict(view: &mut View<'_>, request: &Request, verdict: &Verdict) {
+fn observe_verdict(view: &mut View<'_>, proposal: (usize, ProposalId), request: &Request, verdict: &Verdict) {
     let known = view.oracle.registers.request(request.rid);
     let is_replied = matches!(verdict, Verdict::Replied(_));
     view.recorder.sometimes_if(Situation::ResultRepeated, is_replied && known.result.is_some());
@@ -258,7 +270,7 @@ fn observe_verdict(view: &mut View<'_>, request: &Request, verdict: &Verdict) {
     view.recorder.sometimes_if(Situation::FirstAttemptOvertaken, !request.retry && known.was_retried);
     view.recorder.sometimes_if(Situation::PopWithheld, *verdict == Verdict::Withheld);
     view.recorder.sometimes_if(Situation::ProposalLackedRoom, *verdict == Verdict::NoRoom);
-    known.is_proposed |= is_replied;
+    known.proposed_in = known.proposed_in.max(is_replied.then_some(proposal));
     known.was_retried |= request.retry;
     let result = requests_apply_once::check_failure(&request.rid, known);
     view.recorder.verify(Invariant::RequestsApplyOnce, result);

@@ -7,6 +7,7 @@ mod transactions;
 
 use crate::linearizability::Event;
 use anser_model::RequestId;
+use anser_model::state::register::ProposalId;
 use anser_model::types::operation::{Reply, TransactionId};
 pub(crate) use lineage::{KeptReply, Lineage, ProposalHistory};
 pub(crate) use rounds::{OpenRound, Phase, Subject};
@@ -16,8 +17,8 @@ pub(crate) use transactions::RunHistory;
 /// The fate of one write request, over all its attempts.
 #[derive(Debug, Default)]
 pub(crate) struct RequestHistory {
-    /// Whether some proposal has applied it, decided or not.
-    pub is_proposed: bool,
+    /// The key and the ID of the highest proposal that has applied it, decided or not.
+    pub proposed_in: Option<(usize, ProposalId)>,
     /// Whether its client takes it as not applied.
     pub is_failed: bool,
     /// Its result in the first decided proposal that applied it.

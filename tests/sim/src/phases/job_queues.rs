@@ -27,6 +27,10 @@ use anser_proto::drivers::retry::OpError;
 const CLIENT: usize = 1;
 /// The timeout of those requests.
 const TIMEOUT_US: u64 = 10 * SECOND;
+/// The share of runs, per million, in which a large push meets disks that have just filled.
+const LARGE_PUSHES_IN_FLIGHT: u64 = 700_000;
+/// That push outweighs the outdated register of a replica that is behind, so every replica would grow.
+const IN_FLIGHT_ELEMENTS: usize = 8;
 /// Time limit for the gateways' requests to end, and then for the kept replies.
 const END_US: u64 = 60 * SECOND;
 /// The number of pushes that must fail while no majority has space.
@@ -110,11 +114,28 @@ fn check_low_space(world: &mut World, rng: &mut SimRng) {
 
     // A push that is applied before the proposer knows of the shortage must not block the key.
     set_space(world, &replicas[..majority], low_space);
-    let results: Vec<_> = (0..minority + REFUSED_PUSHES).map(|_| run(world, push(rng))).collect();
+    let mut results = Vec::new();
+    if rng.chance(LARGE_PUSHES_IN_FLIGHT) {
+        // A disk without compaction's share has no room for it, so its proposal must be superseded.
+        results.push(run(world, QueueIntent::push(BUSY_QUEUE, &[LARGE_BYTES; IN_FLIGHT_ELEMENTS], rng)));
+        let with_room = if low_space.free_bytes > space::LOW_SPACE_BYTES { minority } else { 0 };
+        let checked = low_space_refuses_only_growth::check_refusals(&results, with_room);
+        world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);
+    }
+    results.extend((0..minority + REFUSED_PUSHES).map(|_| run(world, push(rng))));
     let checked = low_space_refuses_only_growth::check_refusals(&results, minority);
     world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);
+    // Nodes with low space measure it regularly.
+    set_space(world, &replicas[..majority], low_space);
     succeed(world, "a pop", majority, QueueIntent::pop(BUSY_QUEUE, 1));
     succeed(world, "a move", majority, QueueIntent { is_move: true, ..push(rng) });
+    let large_move = QueueIntent { is_move: true, ..QueueIntent::push(BUSY_QUEUE, &[LARGE_BYTES], rng) };
+    if low_space.free_bytes > space::LOW_SPACE_BYTES {
+        succeed(world, "a large move", majority, large_move);
+    } else {
+        let checked = low_space_refuses_only_growth::check_refusals(&[run(world, large_move)], 0);
+        world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);
+    }
     for result in drain(world, BUSY_QUEUE) {
         let checked = low_space_refuses_only_growth::check_success("a pop", majority, &result);
         world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);

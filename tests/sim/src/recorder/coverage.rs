@@ -359,6 +359,7 @@ names! {
         ReceiverDied = "a client died without confirming its replies",
         ExtensionRefused = "the extension of a request was refused until the end of an upgrade",
         ProposalLackedRoom = "a proposal refused a request for lack of disk space",
+        ProposalSuperseded = "a proposer superseded its proposal, for which a majority had no room",
         AcceptedFromReserve = "a replica with low space accepted a proposal that needed it",
         QueueRefusedFull = "a request on a job queue failed for lack of disk space",
         CutTaken = "a snapshot's cut was taken",

@@ -301,7 +301,7 @@ impl Names {
                 String::new()
             }
             RegisterAction::Prepare { ballot, .. } => self.ballot(*ballot),
-            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => {
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state, .. } => {
                 self.encoded(state)
             }
         }
@@ -317,11 +317,11 @@ impl Names {
             }
             RegisterReply::Waiters { exist } => exist.to_string(),
             RegisterReply::Voted { promised, newer: None }
-            | RegisterReply::VotedWithoutRoom { promised, newer: None } => {
+            | RegisterReply::VotedWithoutRoom { promised, newer: None, .. } => {
                 format!("promised {}", self.ballot(*promised))
             }
             RegisterReply::Voted { promised, newer: Some(state) }
-            | RegisterReply::VotedWithoutRoom { promised, newer: Some(state) } => {
+            | RegisterReply::VotedWithoutRoom { promised, newer: Some(state), .. } => {
                 format!("promised {}, holds {}", self.ballot(*promised), self.encoded(state))
             }
         }

@@ -76,6 +76,10 @@ pub enum RegisterAction {
         /// Whether no quorum is known to have disk space for further data. Never encoded either.
         #[serde(skip)]
         lacks_room: bool,
+        /// Whether `learned` comes from a majority without this replica, and replaces its proposal as the
+        /// basis for `prepared`. Never encoded either.
+        #[serde(skip)]
+        supersedes: bool,
     },
     /// Reads the register. Reply: `State`, once that state is durable.
     Read,
@@ -102,6 +106,8 @@ pub enum RegisterAction {
     AcceptFromReserve {
         /// The proposer's encoded register.
         state: Bytes,
+        /// Whether the proposal cannot be superseded either, so that its refusal would block the key.
+        is_last_resort: bool,
     },
     /// Asks whether a watch awaits a change of the key. Reply: `Waiters`, without disk access.
     FindWaiters,
@@ -158,6 +164,8 @@ pub enum RegisterReply {
         promised: Ballot,
         /// The replica's encoded register, if its proposal is higher than the proposer's.
         newer: Option<Bytes>,
+        /// The size of the largest move that the replica would store now.
+        movable_bytes: u64,
     },
     /// The reply to `FindWaiters`.
     Waiters {
@@ -188,7 +196,7 @@ impl RegisterRequest {
                 requests.iter().map(Request::payload_bytes).sum::<usize>()
                     + learned.as_ref().map_or(0, Bytes::len)
             }
-            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => state.len(),
+            RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state, .. } => state.len(),
             RegisterAction::Read
             | RegisterAction::Confirm { .. }
             | RegisterAction::Prepare { .. }

@@ -32,7 +32,7 @@ macro_rules! sole_value {
             Body::Replicate(ReplicaRequest::StoreState { state, .. })
             | Body::Replicated(ReplicaReply::State { state, .. }) => Some(state),
             Body::Replicate(ReplicaRequest::Register(request)) => match &$($mutable)? request.action {
-                RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state } => Some(state),
+                RegisterAction::Accept { state } | RegisterAction::AcceptFromReserve { state, .. } => Some(state),
                 _ => None,
             },
             Body::Relay(relay) => Some(&$($mutable)? relay.state),

@@ -96,12 +96,13 @@ pub(super) fn samples() -> Vec<Body> {
             prepared: Some(BALLOT),
             pages: Pages::default(),
             lacks_room: false,
+            supersedes: false,
         },
         RegisterAction::Read,
         RegisterAction::Confirm { owner: 6 },
         RegisterAction::Prepare { ballot: BALLOT, known: ID },
         RegisterAction::Accept { state: STATE },
-        RegisterAction::AcceptFromReserve { state: STATE },
+        RegisterAction::AcceptFromReserve { state: STATE, is_last_resort: true },
         RegisterAction::FindWaiters,
     ];
     let verdicts = vec![Verdict::Replied(replies()), Verdict::TooOld { after: Hlc(5) }, Verdict::TooNew];
@@ -120,7 +121,7 @@ pub(super) fn samples() -> Vec<Body> {
             tuples: 6,
             bytes: 7,
         }]),
-        RegisterReply::VotedWithoutRoom { promised: BALLOT, newer: Some(STATE) },
+        RegisterReply::VotedWithoutRoom { promised: BALLOT, newer: Some(STATE), movable_bytes: 9 },
         RegisterReply::Proposed { state: STATE, id: ID, verdicts: refusals, gc_generation },
         RegisterReply::Waiters { exist: true },
     ];

@@ -29,6 +29,7 @@ impl Proposer {
             self.back_off(cx);
         } else {
             round.on_refused(node, refusal, &self.target, cx);
+            self.supersede_if_refused(cx);
         }
     }
 

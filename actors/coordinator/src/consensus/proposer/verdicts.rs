@@ -6,7 +6,7 @@ use crate::quorum::failure::{Setback, behind, count_u32};
 use crate::quorum::operation::Cx;
 use alloc::vec::Vec;
 use anser_machine::{Count, RegisterCount};
-use anser_model::state::register::Verdict;
+use anser_model::state::register::{Request, Verdict};
 use anser_model::types::operation::Reply;
 use anser_proto::client::Failure;
 use anser_proto::objection::Objection;
@@ -16,13 +16,31 @@ impl Proposer {
     pub(super) fn finish_batch(&mut self, verdicts: Vec<Verdict>, cx: &mut Cx<'_>) {
         cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
         let lacks_room = self.target.lacks_room(cx.view);
+        // The register has no result of these calls, and this decision ends all earlier proposals.
+        let is_refused = |at| verdicts.get(at) == Some(&Verdict::NoRoom);
+        self.queue.batched_at(is_refused).for_each(RegisterCall::mark_superseded);
         // The votes of this round may have shown that a shortage has ended.
         if self.has_lacked_room && !lacks_room {
-            self.queue.put_back(|at| verdicts.get(at) == Some(&Verdict::NoRoom));
+            self.queue.put_back(is_refused);
         }
         // This returns the blocked calls to the queue, before `finish` answers all that remain.
         self.parking.on_decided(&mut self.queue, &verdicts, self.round_us, cx);
-        self.queue.finish(verdicts, |call, verdict| result(call, verdict, lacks_room, cx));
+        self.queue.finish(verdicts, |call, verdict| {
+            let lacks_room = match call.request.is_move() {
+                true => self.is_superseding || self.target.lacks_room_to_move(cx.view, &call.request),
+                false => lacks_room,
+            };
+            result(call, verdict, lacks_room, cx)
+        });
+    }
+
+    /// Turns a move that no quorum would store into an addition, which the register refuses (I-421). The
+    /// reports may admit a move whose proposal was just refused, since its draft is larger.
+    pub(super) fn check_move(&self, mut request: Request, cx: &Cx<'_>) -> Request {
+        if request.is_move() && (self.is_superseding || self.target.lacks_room_to_move(cx.view, &request)) {
+            request.extension.get_or_insert_default().is_move = false;
+        }
+        request
     }
 
     /// Returns the calls that the register would refuse for lack of space, since their proposal would be

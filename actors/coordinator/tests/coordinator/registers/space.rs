@@ -203,3 +203,65 @@ fn late_refusals_of_earlier_copies_do_not_show_that_a_reserve_has_run_out() {
         "{outcomes:?}"
     );
 }
+
+fn large_write() -> Command {
+    write(vec![0; 20_000], Expiry::Never)
+}
+
+/// Like [`with_low`], and the reserves have no room for [`large_write`].
+fn with_small_reserves(replicas: &[u8]) -> Bank {
+    let mut bank = with_low(replicas);
+    bank.movable_bytes = 10_000;
+    bank
+}
+
+#[test]
+fn write_that_no_reserve_has_room_for_is_superseded_and_fails_without_effect() {
+    let mut bank = with_small_reserves(&[2, 3]);
+    assert!(bank.run_command(large_write()).is_empty());
+    assert_eq!(outcome(&bank.pass(100_000)), DISK_FULL);
+    assert!(bank.log.iter().all(|(_, kind)| *kind != "last resort"));
+    assert_eq!(number(bank.execute(Command::Get)), 1);
+    bank.assert_idle();
+}
+
+#[test]
+fn supersession_needs_the_promises_of_a_majority_without_the_proposer() {
+    let mut bank = with_small_reserves(&[2, 3]);
+    bank.run_command(large_write());
+    bank.log.clear();
+    let sent = bank.rig.pass(100_000);
+    let held = bank.run(sent, |label| label == (3, "prepare"));
+    assert_eq!(bank.log.last(), Some(&(2, "prepare")));
+    assert_eq!(outcome(&bank.finish(held)), DISK_FULL);
+}
+
+#[test]
+fn write_that_a_dead_replica_may_have_accepted_is_stored_as_a_last_resort() {
+    let mut bank = with_small_reserves(&[2]);
+    bank.rig.peers(&[(3, PeerState::Dead)]);
+    let mut sent = bank.run_command(large_write());
+    for _ in 0..3 {
+        sent.extend(bank.pass(100_000));
+    }
+    reply(&sent);
+    assert!(bank.log.contains(&(2, "last resort")));
+}
+
+#[test]
+fn move_that_exceeds_the_reported_room_is_not_applied() {
+    let mut bank = with_small_reserves(&[2, 3]);
+    learn_of_shortage(&mut bank);
+    let mut moved = bank.request(large_write());
+    moved.request.extension.get_or_insert_default().is_move = true;
+    assert_eq!(outcome(&bank.run_request(moved)), DISK_FULL);
+    assert!(bank.log.iter().all(|(_, kind)| *kind != "prepare"));
+    assert_eq!(number(bank.execute(Command::Get)), 2);
+}
+
+#[test]
+fn very_large_write_in_flight_is_superseded_at_once() {
+    let mut bank = with_low(&[2, 3]);
+    assert_eq!(outcome(&bank.run_command(write(vec![0; 1 << 20], Expiry::Never))), DISK_FULL);
+    assert_eq!(number(bank.execute(Command::Get)), 1);
+}

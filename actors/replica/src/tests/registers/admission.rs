@@ -113,6 +113,7 @@ fn malformed_requests_are_refused() {
             prepared: None,
             pages: Pages::default(),
             lacks_room: false,
+            supersedes: false,
         });
         malformed.push(RegisterAction::Accept { state });
     }

@@ -40,14 +40,24 @@ fn page_pop_and_flush(version: Version) {
         let (action, vote) = if version == Version::SIX {
             (RegisterAction::Accept { state }, RegisterReply::Voted { promised, newer })
         } else {
-            (RegisterAction::AcceptFromReserve { state }, RegisterReply::VotedWithoutRoom { promised, newer })
+            let vote = RegisterReply::VotedWithoutRoom { promised, newer, movable_bytes: 0 };
+            (RegisterAction::AcceptFromReserve { state, is_last_resort: false }, vote)
         };
         let key = PageKeys::new(&key("k"), place.partition).key(page.reference().id);
         let refusals = bench
             .ask(bench.local(), ReplicaRequest::Register(Box::new(RegisterRequest { place, key, action })))
             .1;
         assert_eq!(bodies(refusals), []);
-        assert_eq!(bodies(bench.sync()), [reply(vote)]);
+        let mut votes = bodies(bench.sync());
+        if let [
+            Body::Replicated(ReplicaReply::Register(RegisterReply::VotedWithoutRoom {
+                movable_bytes, ..
+            })),
+        ] = &mut votes[..]
+        {
+            *movable_bytes = 0;
+        }
+        assert_eq!(votes, [reply(vote)]);
         pages.pinned.insert(page);
     }
     let (installed, _) =
@@ -61,6 +71,7 @@ fn page_pop_and_flush(version: Version) {
         prepared: None,
         pages,
         lacks_room: false,
+        supersedes: false,
     });
     assert_eq!(verdict, Verdict::Replied(vec![Reply::Items(vec![vec![0; 20_000].into()])]));
     assert_eq!(bench.space_refusal(propose(push(4), None)), Some(Refusal::DiskFull));

@@ -25,6 +25,16 @@ fn a_first_write_prepares_and_later_writes_of_the_owner_do_not() {
 }
 
 #[test]
+fn large_proposal_is_reported_durable_after_its_calls_have_ended() {
+    let mut bench = empty();
+    bench.take_over(put(1, "a"));
+    let header = Header { deadline: bench.now.tick.plus_ms(1), ..bench.local() };
+    bench.send_as(header, propose(put(2, &"x".repeat(1 << 20)), None));
+    bench.now.tick = bench.now.tick.plus_ms(100);
+    assert_eq!(bodies(bench.sync()), [DURABLE]);
+}
+
+#[test]
 fn a_batch_that_changes_nothing_is_proposed_and_synced_too() {
     let mut bench = empty();
     let before = bench.take_over(put(1, "a"));
@@ -47,6 +57,7 @@ fn a_learned_proposal_is_merged_before_the_requests_are_applied() {
         prepared,
         pages: Pages::default(),
         lacks_room: false,
+        supersedes: false,
     });
     assert_eq!(text(&register), Some("42"));
 }
@@ -66,7 +77,8 @@ fn a_higher_promise_ends_ownership_and_voids_a_prepared_ballot() {
             learned,
             prepared: Some(prepared),
             pages: Pages::default(),
-            lacks_room: false
+            lacks_room: false,
+            supersedes: false,
         }) > ballot(9)
     );
     assert_eq!(text(&bench.register()), Some("a"));
@@ -136,6 +148,7 @@ fn a_state_learned_in_an_earlier_gc_generation_is_not_merged() {
         prepared,
         pages: Pages::default(),
         lacks_room: false,
+        supersedes: false,
     };
     assert_eq!(bench.send_as(header, action), [refused(Refusal::StaleGcGeneration(GcGeneration(1)))]);
     assert_eq!(bench.register().accepted(), None);

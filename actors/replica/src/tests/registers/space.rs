@@ -33,20 +33,31 @@ impl Bench {
     }
 }
 
+impl Bench {
+    /// Reports low space, with this much left for compaction, and this much until removals are refused.
+    fn measure(&mut self, free_bytes: usize, writable_bytes: usize) {
+        let space = DiskSpace {
+            level: SpaceLevel::Low,
+            free_bytes: free_bytes as u64,
+            writable_bytes: writable_bytes as u64,
+        };
+        self.step(Event::Fact(Fact::DiskSpaceChanged(space)));
+    }
+
+    fn grows_to(&mut self, seq: u64, bytes: usize) -> bool {
+        self.space_refusal(from_reserve(&sized(seq, bytes))).is_none()
+    }
+}
+
 /// A replica whose space is low, with this much left for compaction.
 fn low(free_bytes: usize) -> Bench {
     let mut bench = empty();
-    let space = DiskSpace {
-        level: SpaceLevel::Low,
-        free_bytes: free_bytes as u64,
-        writable_bytes: free_bytes as u64,
-    };
-    bench.step(Event::Fact(Fact::DiskSpaceChanged(space)));
+    bench.measure(free_bytes, free_bytes);
     bench
 }
 
 fn from_reserve(register: &Register) -> RegisterAction {
-    RegisterAction::AcceptFromReserve { state: encode(register) }
+    RegisterAction::AcceptFromReserve { state: encode(register), is_last_resort: false }
 }
 
 /// A register with a value of this size, whose ballot grows with `seq`.
@@ -60,33 +71,98 @@ fn vote_reports_low_space_from_protocol_7() {
     old.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SIX)));
     old.set_space(SpaceLevel::Low);
     old.vote(prepare(ballot(1)));
-    let reported = reply(RegisterReply::VotedWithoutRoom { promised: ballot(1), newer: None });
-    assert_eq!(low(0).call(prepare(ballot(1))), reported);
+    let reported =
+        reply(RegisterReply::VotedWithoutRoom { promised: ballot(3), newer: None, movable_bytes: 0 });
+    let mut bench = low(2 * MIB);
+    assert!(bench.grows_to(1, MIB - 1000));
+    bench.space_refusal(RegisterAction::AcceptFromReserve {
+        state: encode(&sized(2, 2 * MIB)),
+        is_last_resort: true,
+    });
+    let known = bench.register().accepted_id();
+    assert_eq!(bench.call(RegisterAction::Prepare { ballot: ballot(3), known }), reported);
 }
 
 #[test]
 fn needed_proposal_grows_from_the_reserve() {
     assert_eq!(low(100 * MIB).space_refusal(accept(&sized(1, 10))), Some(Refusal::DiskFull));
-    assert_eq!(low(70 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), None);
+    assert_eq!(low(75 * MIB).space_refusal(from_reserve(&sized(1, 5 * MIB))), None);
+    assert!(!low(70 * MIB).grows_to(1, 5 * MIB), "it would take compaction's share");
 }
 
 #[test]
-fn large_push_in_flight_is_accepted_if_it_leaves_half_of_the_writable_space() {
-    for (writable_bytes, expected) in [(11 << 20, None), (9 << 20, Some(Refusal::DiskFull))] {
+fn only_a_last_resort_takes_half_of_the_writable_space() {
+    for (is_last_resort, writable_bytes, is_accepted) in
+        [(true, 11 * MIB, true), (true, 9 * MIB, false), (false, 9 * MIB, false)]
+    {
         let mut bench = empty();
-        let space = DiskSpace { level: SpaceLevel::Low, free_bytes: 0, writable_bytes };
-        bench.step(Event::Fact(Fact::DiskSpaceChanged(space)));
-        assert_eq!(bench.space_refusal(from_reserve(&sized(1, 5 * MIB))), expected);
+        bench.measure(0, writable_bytes);
+        let action = RegisterAction::AcceptFromReserve { state: encode(&sized(1, 5 * MIB)), is_last_resort };
+        assert_eq!(bench.space_refusal(action).is_none(), is_accepted);
     }
 }
 
 #[test]
-fn work_in_flight_has_a_bounded_room_that_removals_give_back() {
+fn growth_stops_before_the_share_of_compaction_and_resumes_once_space_is_free() {
+    let mut bench = low(160 * MIB);
+    for seq in 1..=7 {
+        assert!(bench.grows_to(2 * seq, 8 * MIB));
+        bench.space_refusal(accept(&proposal(ballot(2 * seq + 1), delete(2 * seq + 1))));
+        let free_bytes = (160 - 13 * seq as usize) * MIB;
+        bench.measure(free_bytes, free_bytes);
+    }
+    assert!(!bench.grows_to(20, 3 * MIB));
+    bench.measure(72 * MIB, 72 * MIB);
+    assert!(bench.grows_to(21, 3 * MIB));
+    assert!(!bench.grows_to(22, 6 * MIB), "the last write is not measured yet");
+}
+
+#[test]
+fn loan_ends_once_data_has_grown_and_the_disk_has_lost_space() {
+    let mut bench = low(8 * MIB);
+    assert!(bench.grows_to(1, 3 * MIB));
+    bench.measure(0, 8 * MIB);
+    assert!(bench.grows_to(2, 6 * MIB), "the first value has taken no space");
+    bench.measure(0, 5 * MIB);
+    assert!(!bench.grows_to(3, 8 * MIB));
+    bench.space_refusal(accept(&proposal(ballot(4), delete(4))));
+    assert!(!bench.grows_to(5, 2 * MIB), "a large value leaves garbage");
+}
+
+#[test]
+fn finished_small_jobs_repay_the_loan() {
     let mut bench = low(0);
-    assert_eq!(bench.space_refusal(from_reserve(&sized(1, 3 * MIB))), None);
-    assert_eq!(bench.space_refusal(from_reserve(&sized(2, 5 * MIB))), Some(Refusal::DiskFull));
-    assert_eq!(bench.space_refusal(accept(&proposal(ballot(3), delete(3)))), None);
-    assert_eq!(bench.space_refusal(from_reserve(&sized(4, 3 * MIB))), None);
+    for seq in 1..40 {
+        assert!(bench.grows_to(2 * seq, 8_000));
+        bench.space_refusal(accept(&proposal(ballot(2 * seq + 1), delete(2 * seq + 1))));
+    }
+}
+
+#[test]
+fn proposer_applies_only_a_move_that_fits_its_own_disk() {
+    for (bytes, expected) in [(1_000, None), (100_000, Some(Refusal::DiskFull))] {
+        let mut moved = put(1, &"x".repeat(bytes));
+        moved.extension.get_or_insert_default().is_move = true;
+        assert_eq!(low(0).space_refusal(propose(moved, None)), expected);
+    }
+}
+
+#[test]
+fn own_proposal_is_superseded_only_under_the_current_promise() {
+    for is_promise_current in [true, false] {
+        let mut bench = empty();
+        bench.vote(accept(&proposal(ballot(5), put(1, "refused"))));
+        bench.call(propose(request(2, Command::Get), None));
+        let prepared = bench.register().promised();
+        if !is_promise_current {
+            bench.vote(prepare(Ballot { time: Hlc(prepared.time.0 + 1), owner: 0 }));
+        }
+        let mut action = propose(request(2, Command::Get), Some(prepared));
+        let RegisterAction::Propose { supersedes, .. } = &mut action else { unreachable!() };
+        *supersedes = true;
+        bench.call(action);
+        assert_eq!(bench.register().entry().is_none(), is_promise_current);
+    }
 }
 
 #[test]

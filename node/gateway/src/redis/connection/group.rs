@@ -78,6 +78,7 @@ impl RequestSizes {
 pub(super) fn may_spare_some(error: &StoreError) -> bool {
     match error {
         StoreError::DiskFull
+        | StoreError::NoRoomForMove
         | StoreError::NoGrant { .. }
         | StoreError::Refused(..)
         | StoreError::Denied(..) => true,

@@ -90,7 +90,8 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
         let differs = |new: u64, old: u64| new.abs_diff(old) > old / PUBLISH_DIVISOR;
         let changed = differs(room.free_bytes, published.free_bytes)
             || differs(room.writable_bytes, published.writable_bytes);
-        if room.level != published.level || changed {
+        // While space is low, each measurement settles the replicas' estimates of their own writes.
+        if room.level != published.level || changed || room.level == SpaceLevel::Low {
             published = room;
             switchboard.publish(Fact::DiskSpaceChanged(room));
         }

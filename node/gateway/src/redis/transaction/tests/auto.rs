@@ -2,7 +2,7 @@
 
 use super::threads::{Fault, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
-use anser_model::types::operation::{COMMANDS_MAX, TransactionCommand};
+use anser_model::types::operation::{COMMANDS_MAX, Command, TransactionCommand};
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::register::ExecuteRequest;
@@ -71,25 +71,30 @@ fn full_disks_refuse_only_the_calls_that_do_more_than_move_data() {
 }
 
 #[test]
-fn full_disks_refuse_moves_once_their_results_have_added_up() {
-    const JOBS: usize = 300;
+fn moves_wait_for_room_without_locks_and_others_fail() {
     let is_full = Rc::new(Cell::new(false));
     let lacks_room = is_full.clone();
     let fault = move |execute: &ExecuteRequest| {
-        (lacks_room.get() && execute.request.adds_data()).then_some(Fault::Refusal(Failure::DiskFull))
+        let stores_data = execute.request.commands.iter().any(Command::stores_data);
+        (lacks_room.get() && stores_data).then_some(Fault::Refusal(Failure::DiskFull))
     };
-    run_with_faults(fault, async |[mut client, ..], _| {
-        client.run(&format!("RPUSH jobs{}", " job".repeat(JOBS))).await;
+    run_with_faults(fault, async |[mut mover, mut worker, mut other, _], _| {
+        other.run("RPUSH jobs a b c").await;
         is_full.set(true);
-        let mut finished = 0;
-        for job in 0..JOBS {
-            let result = format!("SET result:{job} {}", "x".repeat(15_000));
-            let reply = client.exec(["LPOP jobs", result.as_str()].map(request)).await;
-            finished += usize::from(!is_error(&reply, "OOM"));
-        }
-        assert!((JOBS / 4..JOBS).contains(&finished), "{finished}");
-        assert_eq!(client.run("LLEN jobs").await, Frame::Integer((JOBS - finished) as i64));
-        assert_eq!(client.run("RENAME jobs rest").await, Frame::OK);
+        let operator = async {
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+            assert_eq!(other.run("LPOP jobs").await, Frame::bulk("a"));
+            assert!(is_error(
+                &other.exec(["HSET new state queued", "LPUSH jobs new"].map(request)).await,
+                "OOM"
+            ));
+            is_full.set(false);
+        };
+        let finish = ["LPOP jobs", "SET result done"].map(request);
+        let (moved, finished, ()) =
+            tokio::join!(mover.run("RPOPLPUSH jobs active"), worker.exec(finish), operator);
+        assert_eq!(moved, Frame::bulk("c"));
+        assert_eq!(finished, Frame::Array(vec![Frame::bulk("b"), Frame::OK]));
     });
 }
 

@@ -1,0 +1,49 @@
+//! Lets a move wait until compaction has made room for it on nearly full disks.
+//!
+//! Invariant (I-422): a waiting move holds no lock, and has no effect. It gets no error for lack of space while
+//! its client waits, since workers exit on one.
+
+use crate::redis::session::Session;
+use crate::store::StoreError;
+use anser_model::backoff;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The range of the pause between attempts. Each of them logs its locks on the nearly full disks.
+const PAUSE_MS_FIRST: u64 = 250;
+const PAUSE_MS_MAX: u64 = 4_000;
+
+/// The waits of one call for disk space.
+pub(super) struct RoomWait<'a> {
+    session: &'a Session,
+    pauses: u32,
+}
+
+impl<'a> RoomWait<'a> {
+    pub(super) fn new(session: &'a Session) -> RoomWait<'a> {
+        RoomWait { session, pauses: 0 }
+    }
+
+    /// Pauses if `error` says that a move lacks room. Returns the latest start of another attempt.
+    pub(super) async fn outwait(&mut self, error: &StoreError) -> Option<Instant> {
+        let session = self.session;
+        let is_awaited = || session.is_known_connected() && !session.must_give_way();
+        if *error != StoreError::NoRoomForMove || !is_awaited() {
+            return None;
+        }
+        let longest = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, self.pauses));
+        self.pauses = self.pauses.saturating_add(1);
+        tokio::select! {
+            biased;
+            () = session.ending.cancelled() => return None,
+            () = sleep(longest.mul_f64(session.store().jitter())) => {}
+        }
+        // After a stall of the process, the connection learns only later that its client has left.
+        session.store().outwait_stall().await;
+        if !is_awaited() {
+            return None;
+        }
+        session.waits.restart();
+        Some(session.waits.start_by(Instant::now()))
+    }
+}
