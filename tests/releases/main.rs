@@ -8,6 +8,7 @@
 // Tests report failures by panicking, in helper functions too.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
+mod acceptance;
 mod chain;
 mod confirmations;
 mod conversion;

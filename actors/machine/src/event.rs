@@ -190,6 +190,8 @@ pub enum Fact {
 /// A data loss that an operator has accepted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AcceptedLoss {
+    /// Identifies the request in [`ReplicaSummary::stored_acceptance`].
+    pub number: u64,
     /// Partitions to rebuild from only the listed nodes.
     pub whole: BTreeMap<PartitionId, BTreeSet<NodeId>>,
     /// Trees whose only replica is lost or has holes. They resume with what is still readable.
@@ -306,6 +308,8 @@ pub struct ReplicaSummary {
     pub holes_found: u64,
     /// How many holes were repaired since the machine started.
     pub holes_repaired: u64,
+    /// The number of the latest accepted loss whose effects on the shard are durable.
+    pub stored_acceptance: Option<u64>,
 }
 
 impl ReplicaSummary {

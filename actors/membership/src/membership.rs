@@ -5,6 +5,7 @@
 //!
 //! Invariant: nothing is gossiped before this node's incarnation is durable.
 
+mod acceptance;
 mod gossip;
 mod initialization;
 mod requests;
@@ -22,6 +23,7 @@ use crate::stale_directory::{OwnDirectory, PeerDirectories};
 use crate::stutter::Stutter;
 use crate::swim::Swim;
 use crate::topology::{LocalShards, Topology};
+use acceptance::HeldAcceptance;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use anser_machine::{DirectoryTrust, DiskRequest, Event, Fact, Feedback, Machine, Now, Outbox, SlotName};
@@ -61,6 +63,7 @@ struct Components {
     /// The members' addresses from cluster initialization, held until the genesis record is adopted.
     genesis_addresses: Vec<(NodeId, SocketAddr)>,
     held_init: Option<HeldInit>,
+    held_acceptance: Option<HeldAcceptance>,
 }
 
 #[derive(Debug, PartialEq)]
@@ -93,6 +96,7 @@ impl Membership {
             throttle: RefreshThrottle::default(),
             genesis_addresses: Vec::new(),
             held_init: None,
+            held_acceptance: None,
         };
         Membership { local: LocalMember::new(config), components }
     }
@@ -194,6 +198,7 @@ impl Components {
             Fact::ReplicasChanged { shard, copies } => {
                 self.own_directory.on_rebuilding(shard, copies.joining.len() + copies.hole_partitions.len());
                 self.shards.on_replicas(shard, copies);
+                self.confirm_acceptance(cx);
             }
             Fact::QuarantineChanged(paths) => cx.local.config.quarantined = paths.to_vec(),
             // Published by this actor, or irrelevant to it.

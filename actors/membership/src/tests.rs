@@ -1,5 +1,6 @@
 //! Tests of the whole machine: single events on one node, and small clusters in virtual time.
 
+mod accepted_loss;
 mod address_change;
 mod auto_join;
 mod bounds;

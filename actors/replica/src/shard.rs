@@ -51,7 +51,7 @@ use queries::pins::ShardPins;
 use queries::waiters::Waiters;
 use reports::ShardReports;
 pub use status::offline::incomplete_partitions;
-pub(crate) use status::{HoleId, LostKeys, ReplicaStatus};
+pub(crate) use status::{AcceptedKeys, HoleId, LostKeys, ReplicaStatus};
 use tombstones::TombstoneIndex;
 
 /// The life cycle of a shard, in order.

@@ -307,10 +307,15 @@ impl Transfers {
             self.jobs.accept_lost_keys(shard, now, accepted);
             shard.status.accept_loss(&accepted.gone, ring);
             if shard.stores_acceptances {
-                shard.status.store_intact_sources(&accepted.whole, out);
+                shard.status.limit_sources(&accepted.whole);
+                self.jobs.keep_acceptances(shard);
             }
-            shard.notify(ShardNotice::StatusChanged);
+        } else if !shard.has_status() || !shard.status.is_unaffected_by(accepted) {
+            // The operator gets no confirmation, and so repeats the command.
+            return;
         }
+        shard.status.store_acceptance(accepted, out);
+        shard.notify(ShardNotice::StatusChanged);
     }
 
     /// The status of the shard's replicas and jobs. `None` until both the ring and the status are known.

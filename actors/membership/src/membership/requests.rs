@@ -9,9 +9,7 @@ use crate::context::{Context, ReplyTo};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
-use alloc::sync::Arc;
 use alloc::vec::Vec;
-use anser_machine::{AcceptedLoss, Fact};
 use anser_model::merkle::TreeId;
 use anser_model::ring::{MemberState, Record, Replicas, RosterEntry};
 use anser_model::{Hlc, Member, NodeId, PartitionId};
@@ -60,16 +58,7 @@ impl Components {
                 addresses.into_iter().for_each(|(node, address)| self.on_peer_address(cx, node, address));
                 AdminReply::Introduced
             }
-            AdminRequest::AcceptLoss { whole, gone } => {
-                let whole =
-                    whole.into_iter().map(|(partition, nodes)| (partition, nodes.into_iter().collect()));
-                let gone = gone
-                    .into_iter()
-                    .map(|MerkleTreeName { partition, keyspace }| TreeId { partition, keyspace });
-                let loss = AcceptedLoss { whole: whole.collect(), gone: gone.collect() };
-                cx.out.publish(Fact::LossAccepted(Arc::new(loss)));
-                AdminReply::LossAccepted
-            }
+            AdminRequest::AcceptLoss { whole, gone } => return self.accept_loss(cx, from, whole, gone),
             // The node's switchboard answers these, since no machine knows the certificates.
             AdminRequest::DescribeCertificate | AdminRequest::RenewCertificate => {
                 return cx.refuse(from, Refusal::NotServing);

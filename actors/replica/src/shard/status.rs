@@ -5,6 +5,7 @@
 //!
 //! Invariant: a lost partition serves again only once the slot durably says that it is rebuilt.
 
+mod acceptance;
 pub(crate) mod feed;
 mod holes;
 pub(super) mod offline;
@@ -15,6 +16,7 @@ mod writers;
 use super::assignment::{IncomingMove, ShardAssignment};
 use super::fence::Fence;
 use crate::span;
+use acceptance::AppliedAcceptance;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{
@@ -28,7 +30,7 @@ use bytes::Bytes;
 use feed::FeedStatus;
 pub(super) use feed::HORIZON_STEPS;
 use holes::Holes;
-pub(crate) use holes::{HoleId, LostKeys};
+pub(crate) use holes::{AcceptedKeys, HoleId, LostKeys};
 use slot::{Slot, SlotV1, SlotV2};
 use sole_replicas::LostSoleReplicas;
 use writers::Writers;
@@ -54,6 +56,7 @@ pub(crate) struct ReplicaStatus {
     /// The sources to which an operator has limited the rebuilds of lost partitions. An entry covers only the
     /// loss that was accepted, and no later one (I-399).
     intact_sources: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    acceptance: Option<AppliedAcceptance>,
     /// These trees stay lost even after their partition has been rebuilt.
     lost_sole: LostSoleReplicas,
     /// Whether `lost_sole` has unsaved trees that a restart could not derive from the ring.
@@ -85,7 +88,7 @@ impl ReplicaStatus {
     /// format.
     pub fn decode(slot: Option<&[u8]>) -> Option<ReplicaStatus> {
         let Some(slot) = slot else { return Some(ReplicaStatus::intact()) };
-        let Slot { replicas: slot, writers, holes, keys, lost_log_ends, feeds, intact_sources } =
+        let Slot { replicas: slot, writers, holes, keys, lost_log_ends, feeds, intact_sources, accepted } =
             Slot::decode(slot)?;
         let SlotV2 { content: SlotV1 { ring_directory, lost, wiping }, fence, lost_sole } = slot;
         let lost_sole = LostSoleReplicas::restored(lost_sole);
@@ -97,7 +100,7 @@ impl ReplicaStatus {
             lost_sole,
             discarded: wiping,
             writers: Writers::restored(writers),
-            holes: Holes::restored(holes, keys),
+            holes: Holes::restored(holes, keys, accepted),
             feeds: FeedStatus::restored(feeds),
             lost_log_ends,
             ..ReplicaStatus::intact()
@@ -183,39 +186,6 @@ impl ReplicaStatus {
         let mut trees = ring.sole_replicas().filter(is_new_loss).peekable();
         self.has_unsaved_loss |= trees.peek().is_some();
         self.lost_sole.lose(trees);
-    }
-
-    /// Accepts the loss of some sole replicas, on an operator's command.
-    pub fn accept_loss(&mut self, trees: &BTreeSet<TreeId>, ring: &ShardAssignment) {
-        for tree in trees {
-            if !self.serves_tree(*tree) {
-                self.writers.discard(tree.partition);
-            }
-        }
-        self.lost_sole.accept(trees);
-        // A partition without any other replica has no rebuild that could finish.
-        let kept = ring.sole_replicas().filter(|tree| !trees.contains(tree));
-        let kept: BTreeSet<PartitionId> = kept.map(|tree| tree.partition).collect();
-        self.cancel_rebuilds(|at| ring.is_unreplicated(at) && !kept.contains(&at));
-    }
-
-    /// Saves the sources that an operator has accepted for the unfinished rebuilds.
-    pub fn store_intact_sources(
-        &mut self,
-        accepted: &BTreeMap<PartitionId, BTreeSet<NodeId>>,
-        out: &mut Outbox,
-    ) {
-        let sources = |partition| Some((partition, accepted.get(&partition)?.clone()));
-        let sources: Vec<_> = self.needing_rebuild().filter_map(sources).collect();
-        if !sources.is_empty() {
-            self.intact_sources.extend(sources);
-            self.save(out);
-        }
-    }
-
-    /// The only sources that the rebuild of a partition needs, if an operator has accepted its loss.
-    pub fn intact_sources(&self, partition: PartitionId) -> Option<&BTreeSet<NodeId>> {
-        self.intact_sources.get(&partition)
     }
 
     /// Narrows the loss of a partition to its sole replicas, once the ring has abandoned the move for which
@@ -373,9 +343,10 @@ impl ReplicaStatus {
         let replicas = SlotV2 { content, fence: self.fence, lost_sole };
         self.holes.begin_save(saves_started);
         let (holes, keys) = self.holes.stored();
+        let accepted = self.holes.stored_acceptances();
+        let lost_log_ends = self.lost_log_ends;
         let feeds = self.feeds.begin_save(saves_started);
-        Slot { replicas, writers, holes, keys, lost_log_ends: self.lost_log_ends, feeds, intact_sources }
-            .encode()
+        Slot { replicas, writers, holes, keys, lost_log_ends, feeds, intact_sources, accepted }.encode()
     }
 
     /// The oldest save in flight is durable. Returns whether more partitions serve now.
@@ -403,6 +374,7 @@ impl ReplicaStatus {
             open_holes: self.holes.reports(ring),
             holes_found: self.holes.found,
             holes_repaired: self.holes.repaired,
+            stored_acceptance: self.stored_acceptance(),
             ..ReplicaSummary::default()
         };
         for &HoleReport { tree, cause, keys } in &summary.open_holes {

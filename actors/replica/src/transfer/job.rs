@@ -9,13 +9,13 @@ mod wait;
 use super::full_read::FullRead;
 use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::{GRACE_MS, Sources};
+use crate::shard::AcceptedKeys;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
 use anser_model::{NodeId, PartitionId, RingVersion, backoff};
 use anser_proto::replicate::{KeySet, KeySpan, PageKey};
 use anser_proto::{Refusal, Tick};
-pub(super) use by_key::AcceptedKeys;
 use by_key::PartialSources;
 
 /// Backoff from a source after a failed session.

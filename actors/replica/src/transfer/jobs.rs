@@ -16,12 +16,12 @@
 //! Deliberately absent: completing a move, which takes a ring change.
 
 use super::budget::Priority;
-use super::job::{AcceptedKeys, Choice, TransferJob};
+use super::job::{Choice, TransferJob};
 use super::may_run_jobs;
 use super::session::{Failure, Outcome, Scope, Session};
 use super::sources::Sources;
 use crate::shard::assignment::{IncomingMove, ShardAssignment};
-use crate::shard::{HoleId, Shard, ShardNotice};
+use crate::shard::{AcceptedKeys, HoleId, Shard, ShardNotice};
 use crate::span;
 use alloc::collections::{BTreeMap, BTreeSet};
 use anser_machine::{AcceptedLoss, IncomingTransfers, Now, Peers};
@@ -166,6 +166,9 @@ impl Jobs {
             if matches!(id, JobId::Rebuild(_)) && job.intact.is_none() {
                 job.intact = shard.status.intact_sources(partition).cloned();
             }
+            if let (JobId::Fill(hole, _), None) = (&id, &job.accepted) {
+                job.accepted = shard.status.holes.accepted.get(hole).cloned();
+            }
             // Without any source, the job would be complete at once.
             let needs_operator = missing.is_some() && ring.has_sole_replica_in(&id.keys());
             if !needs_operator || job.accepted.is_some() {
@@ -200,7 +203,11 @@ impl Jobs {
         let ring = shard.assignment.as_ref()?;
         let sources = match id.rebuilt_partition() {
             Some(partition) if job.accepted.is_some() => {
-                let replicas = remaining_replicas(ring, id, &self.abandoned);
+                let mut replicas = remaining_replicas(ring, id, &self.abandoned);
+                // After a restart, only the slot knows the nodes that were dead at the acceptance.
+                replicas.retain(|node| {
+                    !(shard.status.holes.abandoned.contains(node) && self.dead.contains(node))
+                });
                 return Some(job.choose_among_all(now, &replicas, Scope::Partition(partition)));
             }
             Some(_) => {
@@ -275,6 +282,7 @@ impl Jobs {
             }
             (Choice::Complete, JobId::Fill(hole, _)) => {
                 let left = job.keys_left();
+                shard.status.holes.accepted.remove(hole);
                 shard.status.holes.fill(*hole, &left);
                 if !left.is_empty() {
                     // They need a new job.
@@ -385,6 +393,16 @@ impl Jobs {
                 self.jobs.insert(id, job);
             }
         }
+    }
+
+    /// Has the next save store the acceptances of the holes.
+    pub fn keep_acceptances(&self, shard: &mut Shard) {
+        let accepted = self.jobs.iter().filter_map(|(id, job)| match id {
+            JobId::Fill(hole, _) => Some((*hole, job.accepted.clone()?)),
+            JobId::Rebuild(_) | JobId::Verify(_) | JobId::Move(..) => None,
+        });
+        shard.status.holes.accepted.extend(accepted);
+        shard.status.holes.abandoned.clone_from(&self.abandoned);
     }
 
     /// Whether the progress of the holes may wait for a later save. If not, a new batch starts.

@@ -19,6 +19,8 @@ use std::time::Duration;
 
 /// The timeout of a request to one node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// A member confirms an acceptance only once its disk has it.
+const ACCEPTANCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Data that cannot be recovered automatically, according to the nodes that replied. Returned by
 /// [`Client::losses`], and passed to [`Client::accept_losses`].
@@ -121,8 +123,8 @@ impl Client {
     ///
     /// # Errors
     /// [`RingError::NotAllowed`] without an operator's certificate, or [`RingError::Unknown`] if a member
-    /// that replied to [`Client::losses`] does not confirm. If votes were lost, also the errors of every ring
-    /// change.
+    /// that replied to [`Client::losses`] does not confirm that it has stored the acceptance. If votes were
+    /// lost, also the errors of every ring change.
     pub async fn accept_losses(&self, losses: &Losses) -> Result<(), RingError> {
         if losses.votes_lost {
             let members = losses.members.clone();
@@ -137,17 +139,21 @@ impl Client {
             .iter()
             .map(|(at, nodes)| (PartitionId(*at), nodes.iter().copied().collect()))
             .collect();
+        // A member that cannot store it must not keep the others from continuing.
+        let mut result = Ok(());
         for peer in &self.shared.view().peers {
+            let is_absent = losses.away.contains(&peer.node) || losses.given_up.contains(&peer.node);
+            let timeout = if is_absent { REQUEST_TIMEOUT } else { ACCEPTANCE_TIMEOUT };
             let body =
                 Body::Admin(AdminRequest::AcceptLoss { whole: whole.clone(), gone: losses.trees.clone() });
-            match peer.call(&self.shared.endpoint, Role::Membership, body, REQUEST_TIMEOUT).await {
+            match peer.call(&self.shared.endpoint, Role::Membership, body, timeout).await {
                 Ok(Body::AdminReply(AdminReply::LossAccepted)) => {}
                 Ok(Body::Refused(Refusal::NotAllowed)) => return Err(RingError::NotAllowed),
-                _ if losses.away.contains(&peer.node) || losses.given_up.contains(&peer.node) => {}
-                _ => return Err(RingError::Unknown),
+                _ if is_absent => {}
+                _ => result = Err(RingError::Unknown),
             }
         }
-        Ok(())
+        result
     }
 }
 

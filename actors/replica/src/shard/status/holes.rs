@@ -15,11 +15,12 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DamagedTable, FetchId, HoleCause, HoleMask, HoleReport, Repair, StoredTable, TableId};
-use anser_model::PartitionId;
+use anser_model::{Hlc, NodeId, PartitionId};
 use anser_proto::replicate::{KeySet, KeySpan};
 use anser_storage::{StoreKey, group_of, hash_of_key};
 use core::ops::RangeInclusive;
-pub(super) use stored::{StoredHoles, StoredKeys};
+use serde::{Deserialize, Serialize};
+pub(super) use stored::{StoredAcceptances, StoredHoles, StoredKeys};
 
 /// The holes list at most this many keys, which is more than a volume has. Further holes refuse their whole
 /// spans.
@@ -37,6 +38,14 @@ pub(crate) type HoleId = (PartitionId, u64);
 pub(crate) struct LostKeys {
     pub span: KeySpan,
     pub keys: KeySet,
+}
+
+/// The keys of a hole whose loss an operator has accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AcceptedKeys {
+    pub keys: KeySet,
+    /// A time above that of every lost ballot.
+    pub ballot_floor: Hlc,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,6 +87,10 @@ pub(crate) struct Holes {
     holes: BTreeMap<HoleId, Hole>,
     /// The damaged SSTables that still exist. A compaction that read one without error may have replaced it.
     tables: BTreeMap<TableId, DamagedTable>,
+    /// The acceptances that the slot keeps. Each covers only its own hole, until its keys are read (I-399).
+    pub accepted: BTreeMap<HoleId, AcceptedKeys>,
+    /// The nodes that were dead at the latest of them.
+    pub abandoned: BTreeSet<NodeId>,
     last_number: u64,
     /// How many holes this actor generation has opened, and closed.
     pub found: u64,

@@ -9,7 +9,7 @@ use anser_model::PartitionId;
 pub fn incomplete_partitions(status_slot: &[u8]) -> Option<BTreeSet<PartitionId>> {
     let slot = Slot::decode(status_slot)?;
     let mut partitions = slot.replicas.content.lost;
-    let holes = Holes::restored(slot.holes, slot.keys);
+    let holes = Holes::restored(slot.holes, slot.keys, slot.accepted);
     partitions.extend(holes.unfilled().map(|(span, _)| span.partition));
     // Until its repair, a filled hole still hides the entries of keys that its sources had deleted.
     partitions.extend(holes.masks().iter().map(|mask| mask.span.partition));

@@ -3,7 +3,7 @@
 //! A slot is written in the oldest format that can hold it, which is also the shortest.
 
 use super::feed::StoredFeeds;
-use super::holes::{StoredHoles, StoredKeys};
+use super::holes::{StoredAcceptances, StoredHoles, StoredKeys};
 use super::sole_replicas::StoredTrees;
 use super::writers::StoredWriters;
 use crate::shard::fence::Fence;
@@ -15,7 +15,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// From data format 13. Written only while a rebuild follows an accepted loss.
+/// From data format 13. Written only while a rebuild or a hole follows an accepted loss.
 const FORMAT_WITH_SOURCES: u8 = 7;
 /// From data format 12. Written only while a keyspace has a change feed.
 const FORMAT_WITH_FEEDS: u8 = 6;
@@ -57,6 +57,7 @@ pub(super) struct Slot {
     pub lost_log_ends: u32,
     pub feeds: StoredFeeds,
     pub intact_sources: BTreeMap<PartitionId, BTreeSet<NodeId>>,
+    pub accepted: StoredAcceptances,
 }
 
 impl Slot {
@@ -98,8 +99,8 @@ impl Slot {
     }
 
     pub fn encode(&self) -> Bytes {
-        let Slot { replicas, writers, holes, keys, lost_log_ends, feeds, intact_sources } = self;
-        let written = if !intact_sources.is_empty() {
+        let Slot { replicas, writers, holes, keys, lost_log_ends, feeds, intact_sources, accepted } = self;
+        let written = if !intact_sources.is_empty() || !accepted.is_empty() {
             postcard::to_extend(self, Vec::from([FORMAT_WITH_SOURCES]))
         } else if !feeds.is_empty() {
             let fields = (replicas, writers, holes, keys, lost_log_ends, feeds);

@@ -250,7 +250,8 @@ fn with_accepted_loss() -> ReplicaStatus {
 fn slot_with_an_accepted_loss_has_its_golden_bytes() {
     let before_feeds = b"\x07\x00\x01\x03\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00";
     let no_feeds = [0; 3];
-    let slot = [&before_feeds[..], &no_feeds, b"\x01\x03\x01", &[7; 16]].concat();
+    let no_holes = [0; 2];
+    let slot = [&before_feeds[..], &no_feeds, b"\x01\x03\x01", &[7; 16], &no_holes].concat();
     assert_eq!(with_accepted_loss().begin_save(), slot);
     assert_eq!(ReplicaStatus::decode(Some(&slot)).unwrap().begin_save(), slot);
     assert!((0..slot.len()).all(|length| ReplicaStatus::decode(Some(&slot[..length])).is_none()));

@@ -11,7 +11,7 @@ fn accept(node: &mut Node, intact: &[u8]) {
     let nodes = || intact.iter().map(|number| member(*number).node).collect();
     let whole = (0..8).map(|partition| (PartitionId(partition), nodes())).collect();
     let gone = node.bench.summary.damaged_sole_replicas.clone();
-    node.bench.step(Event::Fact(Fact::LossAccepted(Arc::new(AcceptedLoss { whole, gone }))));
+    node.bench.step(Event::Fact(Fact::LossAccepted(Arc::new(AcceptedLoss { number: 7, whole, gone }))));
 }
 
 #[test]
@@ -28,6 +28,44 @@ fn a_sole_replica_waits_for_the_operator_and_then_resumes_with_the_older_version
     node.overwrite("k0", 600);
     node.purge("k0", 601);
     node.assert_healed();
+}
+
+fn upgrade(node: &mut Node) {
+    node.bench.step(Event::Fact(Fact::ClusterProtocol(anser_proto::Version::SEVEN)));
+}
+
+#[test]
+fn acceptance_of_a_hole_is_reported_once_it_is_stored_and_survives_a_restart() {
+    let mut node = with_lost_overwrites(ring(), 1);
+    upgrade(&mut node);
+    let dead = PeerView { address: ([127, 0, 0, 1], 3).into(), state: PeerState::Dead, incarnation: 0 };
+    let peers = Fact::PeersChanged(Arc::new([(member(3).node, dead)].into()));
+    node.bench.step(Event::Fact(peers.clone()));
+    accept(&mut node, &[2]);
+    assert_eq!(node.bench.summary.stored_acceptance, None);
+    node.bench.run_until_idle();
+    assert_eq!(node.bench.summary.stored_acceptance, Some(7));
+    node.restart();
+    assert_eq!(node.refused_keys(), vec![0]);
+    node.bench.step(Event::Fact(peers));
+    for _ in 0..60 {
+        node.fetch_except(|asked| asked.to.node == member(3).node);
+        node.bench.pass_ms(1000);
+    }
+    assert!(node.refused_keys().is_empty());
+}
+
+#[test]
+fn stored_acceptance_covers_no_later_hole() {
+    let mut node = with_lost_overwrites(ring_of(1), 1);
+    upgrade(&mut node);
+    accept(&mut node, &[]);
+    node.heal();
+    node.peers.insert(name(0), version(1, SMALL_BYTES));
+    node.open_hole("k1");
+    node.restart();
+    node.fetch();
+    assert!(node.refused_keys().contains(&1));
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn partial(entries: Vec<PageEntry>, more: Option<PageKey>) -> Body {
 
 fn accept_loss(bench: &mut Bench, partitions: impl IntoIterator<Item = PartitionId>, intact: u8) {
     let whole = partitions.into_iter().map(|at| (at, BTreeSet::from([member(intact).node]))).collect();
-    bench.step(Event::Fact(Fact::LossAccepted(Arc::new(AcceptedLoss { whole, gone: BTreeSet::new() }))));
+    bench.step(Event::Fact(Fact::LossAccepted(Arc::new(AcceptedLoss { whole, ..AcceptedLoss::default() }))));
 }
 
 #[test]

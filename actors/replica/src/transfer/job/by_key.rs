@@ -12,17 +12,9 @@ use crate::transfer::session::{Failure, Outcome, Scope};
 use crate::transfer::sources::Sources;
 use crate::transfer::wanted_keys::WantedKeys;
 use alloc::collections::{BTreeMap, BTreeSet};
-use anser_model::{Hlc, NodeId};
+use anser_model::NodeId;
 use anser_proto::replicate::KeySet;
 use anser_proto::{Refusal, Tick};
-
-/// The keys whose loss an operator has accepted.
-#[derive(Clone, Debug)]
-pub(in crate::transfer) struct AcceptedKeys {
-    pub keys: KeySet,
-    /// A time above that of every lost ballot.
-    pub ballot_floor: Hlc,
-}
 
 /// The sources that have holes in the job's keys.
 #[derive(Debug, Default)]

@@ -3,10 +3,11 @@
 //! The hashes of the lost keys are stored too. They are not read again from an SSTable's copy, since a second
 //! fault there would widen a hole around keys that have been served and written.
 
-use super::{Hole, Holes, Progress};
-use alloc::collections::BTreeMap;
+use super::{AcceptedKeys, Hole, Holes, Progress};
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use anser_machine::{DamagedTable, HoleCause, PartitionGroup, TableId};
+use anser_model::NodeId;
 use anser_proto::replicate::{KeySet, KeySpan};
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +57,20 @@ enum StoredCause {
     UnknownLogKeys,
 }
 
+/// What format 7 adds to the holes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredAcceptances {
+    /// By the position of their holes in [`StoredHoles`].
+    keys: BTreeMap<u32, AcceptedKeys>,
+    abandoned: BTreeSet<NodeId>,
+}
+
+impl StoredAcceptances {
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+}
+
 /// A hole that format 4 describes completely.
 impl Default for HoleKeys {
     fn default() -> HoleKeys {
@@ -76,14 +91,18 @@ impl StoredKeys {
 }
 
 impl Holes {
-    pub fn restored(stored: StoredHoles, mut keys: StoredKeys) -> Holes {
-        let mut restored = Holes::default();
+    pub fn restored(stored: StoredHoles, mut keys: StoredKeys, mut accepted: StoredAcceptances) -> Holes {
+        let mut restored = Holes { abandoned: accepted.abandoned, ..Holes::default() };
         for (position, StoredHole { span, sstable, is_filled }) in (0..).zip(stored.holes) {
             let HoleKeys { cause, has_sstable, lost, rest } = keys.0.remove(&position).unwrap_or_default();
             let sstable = has_sstable.then_some(TableId(sstable));
             let missing = if is_filled { KeySet::none() } else { rest.unwrap_or_else(|| lost.clone()) };
             let progress = if missing.is_empty() { Progress::Filled } else { Progress::Open };
+            let partition = span.partition;
             restored.insert(Hole { span, cause, sstable, lost, refused: missing.clone(), missing, progress });
+            if let Some(keys) = accepted.keys.remove(&position) {
+                restored.accepted.insert((partition, restored.last_number), keys);
+            }
         }
         for StoredDamage { id, group, age, is_index_lost, blocks } in stored.tables {
             let id = TableId(id);
@@ -91,6 +110,15 @@ impl Holes {
             restored.tables.insert(id, DamagedTable { id, group, age, is_index_lost, blocks });
         }
         restored
+    }
+
+    /// The acceptances of the holes that still miss keys.
+    pub fn stored_acceptances(&self) -> StoredAcceptances {
+        let open = (0..).zip(&self.holes).filter(|(_, (_, hole))| !hole.missing.is_empty());
+        let keys = open.filter_map(|(position, (id, _))| Some((position, self.accepted.get(id)?.clone())));
+        let keys: BTreeMap<u32, AcceptedKeys> = keys.collect();
+        let abandoned = if keys.is_empty() { BTreeSet::new() } else { self.abandoned.clone() };
+        StoredAcceptances { keys, abandoned }
     }
 
     /// What a save must store.
