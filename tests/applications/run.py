@@ -20,6 +20,7 @@ import sys
 import tempfile
 import time
 from pathlib import Path
+from unittest import mock
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "redis"))
 import servers
@@ -29,6 +30,7 @@ NAMES = sorted(path.stem.removeprefix("app_") for path in HERE.glob("app_*.py"))
 BACKLOGS = [name for name in NAMES if name.endswith("_backlog")]
 WITHIN_S = 2400
 LOG_LINES = 30
+CONTROLS_BYTES = 4096
 PYTHON_VARIABLES = {"PYTHONPATH": str(HERE), "PYTHONDONTWRITEBYTECODE": "1"}
 
 
@@ -67,12 +69,29 @@ def check(name: str, environment: dict[str, str]) -> bool:
         return status == 0
 
 
+@contextlib.contextmanager
+def slowable_disks(name):
+    """Preloads the torture test's library into the programs of a check that delays syncs."""
+    if not name.endswith("_slow_disks"):
+        yield
+        return
+    with tempfile.TemporaryDirectory() as root:
+        library = Path(root, "preload.so")
+        source = HERE.parent / "torture" / "preload.c"
+        subprocess.run(["cc", "-O2", "-shared", "-fPIC", "-o", library, source, "-ldl"], check=True)
+        controls = Path(root, "controls")
+        controls.write_bytes(bytes(CONTROLS_BYTES))
+        with mock.patch.dict(os.environ, LD_PRELOAD=str(library), TORTURE_CONTROLS=str(controls)):
+            yield
+
+
 def run(name: str, options: argparse.Namespace) -> bool:
     scale = {"JOBS_SCALE": str(options.scale)}
     if options.redis_server:
         with servers.redis_server(options.redis_server) as port:
             return check(name, scale | {"NODE_URLS": " ".join([f"redis://127.0.0.1:{port}/0"] * 3)})
-    with servers.anser(options.anser, *(["--no-restart"] if name.endswith("_sentinel") else [])) as cluster:
+    words = ["--no-restart"] if name.endswith("_sentinel") else []
+    with slowable_disks(name), servers.anser(options.anser, *words) as cluster:
         has_passed = check(name, scale | variables(cluster))
         for node_log in cluster.directory.glob("*/*log"):
             for line in node_log.read_text().splitlines():

@@ -5,7 +5,7 @@
 //! It waits with reads, so that a client that gives up meanwhile leaves no pop or other write behind.
 
 use super::session::Session;
-use crate::store::{LONG_LOCK_WAIT_MAX, StoreError};
+use crate::store::{DELAY_WAIT_MAX, StoreError};
 use anser_model::Key;
 use anser_model::types::operation::{Command, KeyCommand};
 use futures_util::future::join_all;
@@ -39,7 +39,7 @@ impl<'a> LongLockWait<'a> {
         let detector = session.store().sockets().detector();
         let stall_end = detector.last_end();
         let key = find_locked(session, keys).await?;
-        let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + LONG_LOCK_WAIT_MAX);
+        let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + DELAY_WAIT_MAX);
         let is_released = tokio::select! {
             biased;
             () = session.ending.cancelled() => false,

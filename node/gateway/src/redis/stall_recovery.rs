@@ -3,7 +3,7 @@
 //! Invariant (I-365): only a command without effect is repeated, and only while its client is known to wait.
 
 use super::session::Session;
-use crate::store::StoreError;
+use crate::store::{ClientPresence, StoreError};
 use tokio::time::Instant;
 
 /// This library closes its connection at a command's timeout, so an open one shows that it still waits. Other
@@ -19,6 +19,16 @@ impl Session {
     /// Whether the client certainly still waits for its replies, so that a command may run late.
     pub(crate) fn is_known_waiting(&self) -> bool {
         self.is_known_connected() && !self.may_give_up_silently()
+    }
+
+    pub(crate) fn presence(&self) -> ClientPresence {
+        if !self.is_known_connected() {
+            ClientPresence::Unknown
+        } else if self.may_give_up_silently() {
+            ClientPresence::Connected
+        } else {
+            ClientPresence::Waiting
+        }
     }
 
     /// Returns the latest start of another attempt, if a stall explains the temporary failure of the last.

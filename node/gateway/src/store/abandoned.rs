@@ -28,7 +28,7 @@ mod write_set;
 pub(crate) use table::GiveWaySignal;
 pub(crate) use write_set::{WriteKind, WriteSet, WriteTarget};
 
-use super::{Store, StoreError};
+use super::{DELAY_WAIT_MAX, Store, StoreError};
 use crate::lock::lock;
 use anser_model::Key;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,7 +96,8 @@ impl Store {
     /// Waits, until `start_by`, for the abandoned writes that precede some writes. `own` is the
     /// [number](Abandonment::number) of their client, if that has left. The caller must hold no lock.
     ///
-    /// While `is_patient` holds, the time for large writes does not count. Returns the new `start_by`.
+    /// While `is_patient` holds, the time for large writes and for slow replicas does not count. Returns the
+    /// new `start_by`.
     pub(crate) async fn outwait_abandoned(
         &self,
         writes: &WriteSet,
@@ -134,6 +135,13 @@ impl Store {
             // A late pop must not take a job for a client that has left meanwhile.
             let start_by = if is_patient { postponed } else { start_by };
             let Some(released) = any else { return Ok(start_by) };
+            // A library that has timed out resends its write, which must not fail behind the first one.
+            if is_patient && self.is_slow_without_overload() {
+                let wait = timeout(CLIENT_CHECK_INTERVAL, released.cancelled());
+                let _is_released = self.wait_to_start(began + DELAY_WAIT_MAX, wait).await?;
+                postponed = start_by.max(Instant::now() + self.config().wait_max);
+                continue;
+            }
             self.wait_to_start(start_by, released.cancelled()).await?;
         }
     }

@@ -4,6 +4,7 @@
 //! dropped. The key's next such request carries it, or else the thread's task sends it.
 
 use super::delivery::StoreDelivery;
+use super::slowness::SLOW_ATTEMPT_TIMEOUTS;
 use super::{Keyspace, Store};
 use crate::auth::Caller;
 use anser_model::state::register::{ASKING_MS_MAX, Request};
@@ -20,12 +21,6 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// A kept reply gets this multiple of the usual timeout after an attempt has run out of time. The reply may
-/// be large, and a round may need longer than the size of the request suggests.
-const SLOW_REPLY_TIMEOUTS: u32 = 4;
-/// That time doubles with each further such attempt, up to the longest operation of a coordinator. A fixed
-/// time below that of a round would never deliver the reply.
-const SLOW_REPLY_TIME_MAX: Duration = Duration::from_secs(60);
 /// Most requests of the task in flight.
 const SENDING_MAX: usize = 256;
 /// A quarter of the queue. It is more than the requests of one second, for which each confirmation waits.
@@ -122,11 +117,6 @@ impl Drop for ConfirmingDriver<'_> {
     }
 }
 
-/// The time for the next attempt at a kept reply, after one with the `last` time has run out of it.
-pub(super) fn slow_reply_time(last: Duration, usual: Duration) -> Duration {
-    (last * 2).min(SLOW_REPLY_TIME_MAX).max(usual * SLOW_REPLY_TIMEOUTS)
-}
-
 impl Store {
     /// Whether a client that can wait should send fewer requests whose replies are kept.
     pub(crate) fn are_confirmations_backlogged(&self) -> bool {
@@ -177,7 +167,7 @@ impl Store {
         // It needs no admission, since the pops that wait for it may have all of that.
         let unadmitted = StoreDelivery::read(caller, keyspace, None);
         // The replies that it confirms may be so large that a round outlasts the usual timeout.
-        let timeout = Some(self.config().request_timeout * SLOW_REPLY_TIMEOUTS);
+        let timeout = Some(self.config().request_timeout * SLOW_ATTEMPT_TIMEOUTS);
         let delivery = StoreDelivery { is_write: true, timeout, ..unadmitted };
         delivery.is_settling.set(true);
         let result = self.run(delivery, request).await;

@@ -1,6 +1,6 @@
 //! The properties of a request that decide its time limits, its repetitions and its errors.
 
-use super::{Keyspace, Persistence, StoreError};
+use super::{ClientPresence, Keyspace, Persistence, StoreError};
 use crate::auth::Caller;
 use anser_model::types::operation::Command;
 use anser_model::{Hlc, Key, RequestId};
@@ -128,6 +128,11 @@ impl<'a> StoreDelivery<'a> {
         self.persistence.is_some_and(|persistence| {
             (persistence.is_patient || driver.awaits_kept_reply()) && persistence.is_awaited()
         })
+    }
+
+    pub(super) fn presence(&self) -> ClientPresence {
+        let presence = self.persistence.and_then(|persistence| persistence.presence);
+        presence.map_or(ClientPresence::Unknown, |presence| presence())
     }
 
     pub(super) fn is_abandoned(&self, driver: &RetryDriver) -> bool {

@@ -5,9 +5,9 @@ use crate::auth::{Caller, Secrets};
 use crate::config::{Conditional, Config};
 use crate::stalls::StallDetector;
 use anser_model::ring::{ClusterSpec, DcName, MemberState, NodeName, Record, RosterEntry, Weight, ZoneName};
-use anser_model::types::operation::Reply;
+use anser_model::types::operation::{Reply, TransactionCommand};
 use anser_model::{ClusterId, DirectoryId, Hlc, Member, NodeId, RingVersion};
-use anser_proto::client::{ClientReply, ClientRequest, Outcome};
+use anser_proto::client::{ClientReply, ClientRequest, Failure, Outcome};
 use anser_proto::consensus::register::ExecuteReply;
 use anser_proto::gateway::GATEWAY_SESSION;
 use anser_proto::pubsub::{ChannelReply, ChannelRequest};
@@ -37,7 +37,11 @@ pub(crate) struct FakeNode {
     pub unanswered: RefCell<Vec<Envelope>>,
     /// The time that each reply takes.
     pub delay: Cell<Duration>,
+    /// The time that a write needs. One that has less fails as overloaded near its deadline.
+    pub round_time: Cell<Duration>,
     pub is_serving: Cell<bool>,
+    /// Whether the failure detector sees the replicas. Otherwise their silence is an outage.
+    pub are_replicas_up: Cell<bool>,
     pub cluster_version: Cell<Version>,
     /// Whether replies wait for [`FakeNode::release`].
     pub is_holding: Cell<bool>,
@@ -94,10 +98,13 @@ impl FakeNode {
     }
 
     fn reply(&self, reply: Envelope) {
+        self.reply_after(self.delay.get(), reply);
+    }
+
+    fn reply_after(&self, delay: Duration, reply: Envelope) {
         if self.is_holding.get() {
             return self.held.borrow_mut().push(reply);
         }
-        let delay = self.delay.get();
         if delay.is_zero() {
             return post(&self.mailboxes, reply);
         }
@@ -107,6 +114,14 @@ impl FakeNode {
             post(&mailboxes, reply);
         });
     }
+}
+
+/// Whether a request takes [`FakeNode::round_time`]. Not a release, since the replicas of the tests cannot
+/// end a lock that is left behind.
+fn needs_round(request: &ClientRequest) -> bool {
+    let ClientRequest::Execute(execute) = request else { return false };
+    !execute.request.is_read()
+        && !matches!(execute.request.transaction(), Some(TransactionCommand::Release { .. }))
 }
 
 /// Delivers a reply, which still has the addresses of its request.
@@ -141,8 +156,13 @@ impl GatewayHost for FakeSession {
             }
             let Body::Client(request) = &envelope.body else { panic!("{envelope:?}") };
             requests.push(request.clone());
-            if let Some(body) = (self.node.coordinator.borrow_mut())(request) {
-                self.node.reply(Envelope { body, ..envelope });
+            let round_time = if needs_round(request) { self.node.round_time.get() } else { Duration::ZERO };
+            let time = Duration::from_micros(envelope.deadline.since_us(self.tick())) * 7 / 8;
+            if round_time > time {
+                let body = reply(Outcome::Failed(Failure::Overloaded)).unwrap();
+                self.node.reply_after(time, Envelope { body, ..envelope });
+            } else if let Some(body) = (self.node.coordinator.borrow_mut())(request) {
+                self.node.reply_after(self.node.delay.get() + round_time, Envelope { body, ..envelope });
             }
         }
         self.node.batches.borrow_mut().push(requests);
@@ -158,6 +178,10 @@ impl GatewayHost for FakeSession {
 
     fn reachable_members(&self) -> Vec<NodeId> {
         Vec::new()
+    }
+
+    fn reaches(&self, _: NodeId) -> bool {
+        self.node.are_replicas_up.get()
     }
 
     fn peer_connections(&self) -> Vec<usize> {
@@ -255,6 +279,8 @@ pub(crate) fn run_with(
             unanswered: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),
+            are_replicas_up: Cell::new(false),
+            round_time: Cell::default(),
             cluster_version: Cell::new(Version::NEWEST),
             is_holding: Cell::new(false),
             held: RefCell::default(),

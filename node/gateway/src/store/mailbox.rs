@@ -38,6 +38,8 @@ pub trait GatewayHost {
     fn standing(&self) -> NodeHealth;
     /// The other members that are not dead, nor behind a partial cut.
     fn reachable_members(&self) -> Vec<NodeId>;
+    /// Whether a node is this one, or among those members.
+    fn reaches(&self, node: NodeId) -> bool;
     /// The number of data connections to peers that each thread serves. May be empty.
     fn peer_connections(&self) -> Vec<usize>;
     /// The protocol version that every member is known to support.

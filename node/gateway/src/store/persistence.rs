@@ -15,6 +15,17 @@ pub(crate) const PERSISTENCE: Duration = Duration::from_millis(2500);
 /// How long after its last ordinary attempt a request is in overtime. This covers the transfer of its data.
 const OVERTIME_AFTER: Duration = Duration::from_secs(5);
 
+/// What a connection shows about its client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientPresence {
+    /// It may have left.
+    Unknown,
+    /// It is connected, so its request may outwait slow replicas.
+    Connected,
+    /// It certainly has not given up, so its write may also outwait a long lock.
+    Waiting,
+}
+
 /// The limits on the repetitions of a write in doubt. Its first attempt has its usual time in any case.
 #[derive(Clone, Copy)]
 pub(crate) struct Persistence<'a> {
@@ -25,8 +36,8 @@ pub(crate) struct Persistence<'a> {
     /// Tells whether a client is still connected. While one is, the other limits do not apply to a request
     /// whose reply is kept.
     pub has_client: Option<&'a dyn Fn() -> bool>,
-    /// Tells whether the client certainly has not given up. Only then may a write outwait a long lock.
-    pub is_known_waiting: Option<&'a dyn Fn() -> bool>,
+    /// `None` unless the request is that of one Redis connection.
+    pub presence: Option<&'a dyn Fn() -> ClientPresence>,
     /// False if the sender knows that the reply need not be kept, although the commands suggest that. It
     /// saves the round that confirms the reply.
     pub may_keep_reply: bool,
@@ -47,7 +58,7 @@ impl Persistence<'_> {
             until,
             abandoned: None,
             has_client: None,
-            is_known_waiting: None,
+            presence: None,
             may_keep_reply: true,
             is_patient: false,
         }

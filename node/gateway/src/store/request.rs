@@ -5,11 +5,11 @@
 //!
 //! Each attempt gets all the remaining time, since the coordinator itself fails over between replicas. A
 //! linearizable write that is then in doubt gets that time again, within its
-//! [`Persistence`](super::Persistence).
+//! [`Persistence`](super::Persistence). [Slow replicas](super::slowness) get longer attempts.
 
-use super::confirmations::{ConfirmingDriver, slow_reply_time};
+use super::confirmations::ConfirmingDriver;
 use super::delivery::{RequestStart, StoreDelivery};
-use super::doubt::Doubt;
+use super::doubt::{Delay, Doubt, Expiry};
 use super::large_reads::KeyReads;
 use super::{Store, StoreError};
 use crate::cause::Cause;
@@ -21,6 +21,7 @@ use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryRoute, RetryStep};
 use anser_proto::{Body, Envelope, Role, Tick};
 use std::mem::take;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
@@ -45,43 +46,38 @@ impl Store {
         let (RequestStart { mut rid, mut issued, at: started }, age) = self.start_or_resume(start);
         let timeout = delivery.timeout_or(self.config().request_timeout);
         let persistence_time = age + delivery.persistence_time();
-        let driver = &mut ConfirmingDriver::new(self, &delivery, timeout, RetryRoute::unmeasured(1));
+        let new_driver = |timeout| ConfirmingDriver::new(self, &delivery, timeout, RetryRoute::unmeasured(1));
+        let mut driver = new_driver(timeout);
         let mut now = started;
         let mut has_timed_out = false;
-        let mut asking_time = timeout;
         let mut is_first_attempt = true;
-        let is_stalled_write = || is_write && self.0.sockets.detector().last_end() > started;
-        let mut doubt = Doubt::default();
+        let has_stalled = || self.0.sockets.detector().last_end() > started;
+        let mut doubt = Doubt::new(started, timeout, persistence_time);
         loop {
-            let jitter = self.0.random.borrow_mut().f64();
             let elapsed = Duration::from_micros(now.since_us(started));
-            match driver.next(elapsed, jitter) {
+            match next_step(&mut driver, elapsed, self.jitter()) {
                 // Its client may have given up during the stall. Only a write in doubt needs an answer.
-                RetryStep::Try { retry: false, .. } if !take(&mut is_first_attempt) && is_stalled_write() => {
+                RetryStep::Try { retry: false, .. }
+                    if !take(&mut is_first_attempt) && is_write && has_stalled() =>
+                {
                     return Err(StoreError::WaitedTooLong);
                 }
                 // A repeated pop could take an element that nobody receives.
-                RetryStep::Try { retry: true, .. } if delivery.is_abandoned(driver) => {
+                RetryStep::Try { retry, .. } if is_unwanted(&delivery, &driver, &doubt, retry) => {
                     return Err(delivery.error(driver.error().clone()));
                 }
                 RetryStep::Try { retry, .. } => {
                     let deadline = now.plus_us(driver.left(elapsed).as_micros() as u64);
-                    let is_settling = retry && driver.awaits_kept_reply();
-                    delivery.is_settling.update(|was_settling| was_settling || is_settling);
-                    let mut next = || driver.extended(request(rid, issued, retry));
                     let attempt = match first_failure.take() {
-                        Some(failure) => Ok(failure),
-                        None => self.attempt(&delivery, next(), deadline).await,
+                        Some(failure) => failure,
+                        None => {
+                            self.drive(&delivery, &mut driver, request(rid, issued, retry), deadline).await?
+                        }
                     };
-                    let attempt = attempt.map_err(|error| delivery.refusal(error, retry))?;
                     if let Some(outcome) = driver.record(attempt) {
                         return Ok(outcome);
                     }
                     has_timed_out = node.tick().since_us(now) > deadline.since_us(now) / 2;
-                }
-                // No attempt would follow. A client that has the same timeout must still see the refusal.
-                RetryStep::Wait(wait) if wait >= driver.left(elapsed) && !driver.error().maybe_applied => {
-                    return Err(self.diagnose(delivery.error(driver.error().clone()), has_timed_out));
                 }
                 RetryStep::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
                 // A new timestamp would let it pass a register that has forgotten another node's attempt.
@@ -95,21 +91,36 @@ impl Store {
                 RetryStep::Reroute(_) => driver.reroute(RetryRoute::unmeasured(1), elapsed),
                 RetryStep::AwaitOverdue(_) => unreachable!("the gateway leaves no attempt open"),
                 RetryStep::GiveUp(error) => {
-                    let unanswered = || request(rid, issued, true);
-                    let is_awaited = (delivery.is_awaited(driver) && !self.is_removed())
-                        || Box::pin(doubt.is_explained(self, &delivery, &error, elapsed, unanswered)).await;
-                    // It may wait for days, while the requests for healthy keys need the admission.
-                    admitted.take_if(|_| is_awaited && elapsed >= persistence_time);
-                    asking_time = next_asking_time(driver, has_timed_out, asking_time, timeout);
-                    let usual_time = persistence_time.saturating_sub(elapsed).min(timeout);
-                    let time = if is_awaited { asking_time } else { usual_time };
-                    if !driver.prolong(time, elapsed) {
+                    let expiry = Expiry { request: request(rid, issued, true), elapsed, has_timed_out };
+                    let (delay, time) = Box::pin(doubt.review(self, &delivery, &driver, expiry)).await;
+                    if delay == Delay::SlowReplicas && !error.maybe_applied {
+                        // No attempt has had an effect, so it starts again under a new request ID.
+                        (rid, issued) = self.node_wide().identities.issue(|| node.wall_ms());
+                        driver = new_driver(elapsed + time);
+                    } else if driver.prolong(time, elapsed) {
+                        // It may wait for days, while the requests for healthy keys need the admission.
+                        admitted.take_if(|_| delay != Delay::Nothing && elapsed >= persistence_time);
+                    } else {
                         return Err(self.diagnose(delivery.error(error), has_timed_out));
                     }
                 }
             }
             now = node.tick();
         }
+    }
+
+    /// Sends the attempt that a driver has asked for.
+    async fn drive(
+        &self,
+        delivery: &StoreDelivery<'_>,
+        driver: &mut ConfirmingDriver<'_>,
+        request: ClientRequest,
+        deadline: Tick,
+    ) -> Result<Attempt, StoreError> {
+        let retry = driver.error().maybe_applied;
+        delivery.is_settling.update(|was_settling| was_settling || driver.awaits_kept_reply());
+        let attempt = self.attempt(delivery, driver.extended(request), deadline).await;
+        attempt.map_err(|error| delivery.refusal(error, retry))
     }
 
     /// Whether a brief stall has just ended. If so, it waits until the connections know whether their clients
@@ -170,7 +181,7 @@ impl Store {
         if let Ok(admitted) = free.try_acquire_many(permits) {
             return Ok(admitted);
         }
-        let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
+        let _waiting = Waiting::count(self);
         let admitted = Box::pin(self.wait_to_start(start_by, free.acquire_many(permits)));
         admitted.await?.map_err(|_closed| StoreError::WaitedTooLong)
     }
@@ -189,7 +200,7 @@ impl Store {
     ) -> Result<Option<SemaphorePermit<'_>>, StoreError> {
         let large_reads = &self.node_wide().large_reads;
         let Some(cost) = large_reads.cost(read) else { return Ok(None) };
-        let _waiting = Waiting::count(&self.0.metrics.requests_waiting);
+        let _waiting = Waiting::count(self);
         Box::pin(self.wait_to_start(start_by, large_reads.admit(read, cost))).await
     }
 
@@ -255,24 +266,36 @@ impl Store {
     }
 }
 
-/// Counts a request in a gauge until it is admitted or dropped.
-struct Waiting<'a>(&'a metrics::Gauge);
+/// Counts a request until it is admitted or dropped.
+struct Waiting<'a>(&'a Store);
 
 impl Waiting<'_> {
-    fn count(gauge: &metrics::Gauge) -> Waiting<'_> {
-        gauge.increment(1);
-        Waiting(gauge)
+    fn count(store: &Store) -> Waiting<'_> {
+        store.metrics().requests_waiting.increment(1);
+        store.node_wide().admission.waiting.fetch_add(1, Relaxed);
+        Waiting(store)
     }
 }
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.decrement(1);
+        self.0.metrics().requests_waiting.decrement(1);
+        self.0.node_wide().admission.waiting.fetch_sub(1, Relaxed);
     }
 }
 
-/// The time of the next attempt of a request in doubt. Only a kept reply gets more after a timeout, since any
-/// other write could outlast its client by as much.
-fn next_asking_time(driver: &RetryDriver, has_timed_out: bool, last: Duration, usual: Duration) -> Duration {
-    if has_timed_out && driver.awaits_kept_reply() { slow_reply_time(last, usual) } else { usual }
+/// The driver's next step, without a wait that no attempt would follow. A client that has the same timeout
+/// must still see the refusal.
+fn next_step(driver: &mut RetryDriver, elapsed: Duration, jitter: f64) -> RetryStep {
+    match driver.next(elapsed, jitter) {
+        RetryStep::Wait(wait) if wait >= driver.left(elapsed) && !driver.error().maybe_applied => {
+            RetryStep::GiveUp(driver.error().clone())
+        }
+        step => step,
+    }
+}
+
+/// Whether an attempt must not be sent, since its client has left.
+fn is_unwanted(delivery: &StoreDelivery<'_>, driver: &RetryDriver, doubt: &Doubt, retry: bool) -> bool {
+    (retry && delivery.is_abandoned(driver)) || (doubt.is_in_vain(delivery) && !delivery.is_awaited(driver))
 }

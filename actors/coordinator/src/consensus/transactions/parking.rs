@@ -43,6 +43,10 @@ const BACKLOG_RETRY_MS_MAX: u64 = 1_600;
 const WITHHELD_ROUNDS_MS_MAX: u64 = 10_000;
 /// A lease lasts at least this many of the proposer's rounds, so that transactions finish on slow disks too.
 const LEASE_ROUNDS_MIN: u64 = 8;
+/// That minimum may exceed [`LEASE_MS_MAX`] within these limits. A fixed cap below the time of a transaction
+/// would let waiting requests abort every run.
+const SLOW_LEASE_GROWTH_MAX: u64 = 2;
+const SLOW_LEASE_MS_MAX: u64 = 60_000;
 /// A transaction waits for this many of the holder's leases, since the holder may itself be waiting for a
 /// key. Other requests wait for one, since their timeouts are shorter.
 const TRANSACTION_WAIT_LEASES: u64 = 2;
@@ -295,7 +299,8 @@ fn wait_left_ms(intent: &Intent, leases: u64, round_us: u64, now_ms: u64) -> u64
 fn effective_lease_ms(claimed_ms: u64, round_us: u64) -> u64 {
     let growth = (claimed_ms / LEASE_MS_FIRST).max(1);
     let rounds_ms = round_us.saturating_mul(LEASE_ROUNDS_MIN) / 1000;
-    claimed_ms.max(rounds_ms.saturating_mul(growth)).min(LEASE_MS_MAX)
+    let max_ms = rounds_ms.saturating_mul(SLOW_LEASE_GROWTH_MAX).clamp(LEASE_MS_MAX, SLOW_LEASE_MS_MAX);
+    claimed_ms.min(LEASE_MS_MAX).max(rounds_ms.saturating_mul(growth)).min(max_ms)
 }
 
 #[cfg(test)]
@@ -308,5 +313,6 @@ mod tests {
         let leases_ms = |round_us| claims_ms.map(|claimed_ms| effective_lease_ms(claimed_ms, round_us));
         assert_eq!(leases_ms(1_000), [8, 250, 500, 1000, 2000, 5000]);
         assert_eq!(leases_ms(125_000), [1000, 1000, 2000, 4000, 5000, 5000]);
+        assert_eq!(leases_ms(2_000_000), [16_000, 16_000, 32_000, 32_000, 32_000, 32_000]);
     }
 }

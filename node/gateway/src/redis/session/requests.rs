@@ -4,12 +4,14 @@ use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
 use crate::store::{
-    BatchTime, Executed, FirstAttempt, KeyCommands, Keyspace, Persistence, ReplySlot, StoreError,
+    BatchTime, Executed, FirstAttempt, KeyCommands, Keyspace, Persistence, ReplySlot, SLOW_WRITE_MIN,
+    StoreError,
 };
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
 use anser_proto::Body;
 use anser_proto::drivers::retry::Attempt;
+use std::time::Duration;
 use tokio::time::Instant;
 
 type RequestResult = Result<Vec<Reply>, StoreError>;
@@ -56,10 +58,10 @@ impl Session {
         self.count_write(&request);
         let AllowedRequest { caller, keyspace, .. } = &request;
         let has_client = || !self.parted.is_cancelled();
-        let is_known_waiting = || self.is_known_waiting();
+        let presence = || self.presence();
         let persistence = Persistence {
             has_client: persistence.has_client.or(Some(&has_client)),
-            is_known_waiting: Some(&is_known_waiting),
+            presence: Some(&presence),
             ..persistence
         };
         let result =
@@ -119,10 +121,9 @@ impl Session {
         is_awaited: Option<&dyn Fn() -> bool>,
     ) -> RequestResult {
         let has_client = || !self.parted.is_cancelled();
-        let is_known_waiting = || self.is_known_waiting();
+        let presence = || self.presence();
         let sent = request.of(key, commands);
-        let result =
-            self.store().resume(sent, first, failure, is_awaited, &has_client, &is_known_waiting).await;
+        let result = self.store().resume(sent, first, failure, is_awaited, &has_client, &presence).await;
         self.record_result(&request, result, Instant::now())
     }
 
@@ -152,6 +153,14 @@ impl Session {
         self.writes.update(|writes| writes + u64::from(request.is_write));
     }
 
+    #[cold]
+    fn record_slow_success(&self, request: &AllowedRequest, time: Duration) {
+        if request.is_write && request.keyspace.is_linearizable {
+            self.store().record_write_time(time, request.bytes);
+        }
+        self.excuse_slow_success(time);
+    }
+
     fn record_result(
         &self,
         request: &AllowedRequest,
@@ -165,6 +174,9 @@ impl Session {
                     self.waits.restart();
                 } else {
                     self.waits.record_success_at(now, request.started, request.bytes);
+                    if now >= request.started + SLOW_WRITE_MIN {
+                        self.record_slow_success(request, now - request.started);
+                    }
                 }
                 request.is_write.then_some(executed.durable)
             }

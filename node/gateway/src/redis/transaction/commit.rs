@@ -25,11 +25,11 @@ pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict
     if let Some(key) = key
         && let Some(commands) = one_request(plan)
     {
-        let may_read_more = commands.iter().any(Command::is_read);
+        let only_reads = commands.iter().all(Command::is_read);
         let result = request::send(plan, key, plan.watched.get(key).copied(), commands).await;
         // The refusal has had no effect, and a read of a copy returns more elements than a replica does.
         let is_too_long = matches!(&result, Err(failure) if *failure == Rejection::TooManyElements.into());
-        if !(is_too_long && may_read_more && plan.session.may_run_transactions()) {
+        if !(is_too_long && only_reads && plan.session.may_run_transactions()) {
             return result;
         }
     }
@@ -109,6 +109,9 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let mut result = attempt(start_by).await;
     if result.is_err() {
         result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+        if may_write {
+            result = Box::pin(session.repeat_during_outage(start_by, result, attempt)).await;
+        }
     }
     let result = match result {
         Ok(frame) => outgoing.publish(session, may_write).await.map(|()| frame),

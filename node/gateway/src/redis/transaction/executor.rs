@@ -50,8 +50,8 @@ impl Block<'_> {
         let outline = self.outline().map_err(|error| failed(error.into()))?;
         let mut finding = Finding::Nothing;
         let mut lock_wait = LongLockWait::new(self.session);
-        // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall
-        // or a long lock.
+        // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall,
+        // a long lock or an outage.
         loop {
             let choice = choose(&outline, finding);
             let is_atomic = !matches!(choice, CommitChoice::PerKey(_));
@@ -76,6 +76,12 @@ impl Block<'_> {
             let keys = &self.queued.keys;
             let is_one_request = !is_atomic && keys.len() == 1 && self.stages.is_empty();
             if is_one_request && is_temporary && Box::pin(lock_wait.outwait(keys)).await.is_some() {
+                continue;
+            }
+            // The other transactions have outwaited an outage by themselves.
+            let may_wait =
+                is_one_request || matches!(choice, CommitChoice::OnePlan | CommitChoice::Transaction);
+            if may_wait && is_temporary && Box::pin(self.session.outwait_outage(self.start_by())).await {
                 continue;
             }
             match ending? {

@@ -7,9 +7,9 @@ use super::commit;
 use super::failure::Failure;
 use super::pace::Deadline;
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
-use crate::cause::Cause;
-use crate::config::{Multi, WAIT_MAX_DEFAULT};
+use crate::config::Multi;
 use crate::redis::session::Session;
+use crate::redis::slow_replicas::is_outage;
 use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
@@ -25,8 +25,6 @@ const KEYS_PER_ROUND: usize = 128;
 const CONTENTION_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The pause before such an attempt.
 const CONTENTION_PAUSE: Duration = Duration::from_millis(10);
-/// The pause before a further attempt during an outage.
-const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 /// The further time of such an attempt for each script, which is evaluated several times.
 const TIME_PER_SCRIPT: Duration = Duration::from_millis(10);
 
@@ -77,29 +75,27 @@ async fn commit_patiently(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Resul
 /// Commits a plan as a transaction, and tries again after contention while its client waits. Applications do
 /// not expect `EXEC` to fail for that. Not one long deadline, which would also delay the error after a fault.
 ///
-/// An operator who has raised `max_wait` prefers waiting to errors, so the block then outwaits an outage too.
-/// A worker of Celery exits if the block that records its new job fails, and drops that job.
+/// With a raised `max_wait`, the block outwaits an outage too. A worker of Celery exits if the block that
+/// records its new job fails, and drops that job.
 async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {
     let store = plan.session.store();
     let began = store.stamp();
     let ends_at = Instant::now() + CONTENTION_WAIT_MAX;
     // A block that is late already has waited for its own connection, and not for locks.
     let is_in_time = Instant::now() < plan.start_by;
-    let outage_ends_at = (store.config().wait_max > WAIT_MAX_DEFAULT).then_some(plan.start_by);
+    let outage_ends_at = plan.start_by;
     loop {
         let result = commit::across_keys(plan).await;
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
-        let is_outage = matches!(
-            &result,
-            Err(Failure::Store(error)) if matches!(error.cause(), Cause::TooFewReplicas | Cause::TimedOut)
-        );
-        let outwaits_locks = has_waited && is_in_time && Instant::now() < ends_at;
-        let outwaits_outage =
-            is_outage && outage_ends_at.is_some_and(|at| Instant::now() + OUTAGE_PAUSE < at);
-        if !(outwaits_locks || outwaits_outage) || !deadline.is_awaited() {
+        if !deadline.is_awaited() {
             return result;
         }
-        sleep(if is_outage { OUTAGE_PAUSE } else { CONTENTION_PAUSE }).await;
+        let has_met_outage = matches!(&result, Err(Failure::Store(error)) if is_outage(error));
+        if has_waited && is_in_time && Instant::now() < ends_at {
+            sleep(CONTENTION_PAUSE).await;
+        } else if !has_met_outage || !plan.session.outwait_outage(outage_ends_at).await {
+            return result;
+        }
         let scripts = plan.items.iter().filter(|item| item.is_script()).count();
         let now = Instant::now();
         let allowance = script_allowance(scripts, ends_at.saturating_duration_since(now));

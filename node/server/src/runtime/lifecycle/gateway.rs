@@ -277,6 +277,10 @@ impl store::GatewayHost for Session {
         facts.peers.keys().copied().filter(|node| facts.is_reachable(node)).collect()
     }
 
+    fn reaches(&self, node: NodeId) -> bool {
+        node == self.address().node || self.switchboard.peers().facts().is_reachable(&node)
+    }
+
     fn peer_connections(&self) -> Vec<usize> {
         let Some(network) = self.switchboard.peers().network() else { return Vec::new() };
         network.peer_connections()

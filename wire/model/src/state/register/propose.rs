@@ -185,8 +185,9 @@ impl Register {
         // whatever their clocks show.
         proposal.expire(proposer.clock.ms());
         proposal.end_replies(proposer, requests);
-        let has_pending_upkeep = proposal.has_pending_upkeep();
-        proposal.recent.evict_old(proposer.clock.ms(), has_pending_upkeep);
+        // On slow disks, a retry can take longer to reach its proposal than results usually stay (I-402).
+        let has_late_writes = proposal.has_pending_upkeep() || requests.iter().any(|request| request.retry);
+        proposal.recent.evict_old(proposer.clock.ms(), has_late_writes);
         proposal.retire_unused(proposer.clock.ms());
         let writer = proposal.first_writer();
         let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new(), extra_edits_bytes: 0 };

@@ -21,9 +21,9 @@ use record::records;
 
 /// How long a write's result is kept after the client's first attempt, in milliseconds.
 pub const RECENT_MS: u64 = 10_000;
-/// That time while a paged collection has a flush or a sweep pending. A write may have waited for those until
-/// its timeout, which is at most this long.
-const RECENT_DURING_UPKEEP_MS: u64 = 300_000;
+/// That time in a batch with a retry, and while a paged collection has a flush or a sweep pending. A write
+/// may have waited until its timeout, which is at most this long.
+const RECENT_DURING_DELAYS_MS: u64 = 300_000;
 /// Maximum number of results kept for a key.
 pub const RECENT_MAX: usize = 128;
 /// Maximum encoded size of the results kept for a key.
@@ -92,9 +92,9 @@ impl RecentRequests {
         record.encode_into(&mut self.records);
     }
 
-    /// Evicts the results that are older than [`RECENT_MS`], or than [`RECENT_DURING_UPKEEP_MS`].
-    pub(super) fn evict_old(&mut self, now_ms: u64, has_pending_upkeep: bool) {
-        let kept_ms = if has_pending_upkeep { RECENT_DURING_UPKEEP_MS } else { RECENT_MS };
+    /// Evicts the results that are older than [`RECENT_MS`], or than [`RECENT_DURING_DELAYS_MS`].
+    pub(super) fn evict_old(&mut self, now_ms: u64, has_late_writes: bool) {
+        let kept_ms = if has_late_writes { RECENT_DURING_DELAYS_MS } else { RECENT_MS };
         let oldest = Hlc::from_ms(now_ms.saturating_sub(kept_ms));
         self.evict(|record, _| record.issued < oldest);
     }

@@ -188,6 +188,15 @@ fn first_attempt_that_its_retry_overtook_is_never_applied() {
 }
 
 #[test]
+fn retry_that_slow_rounds_have_delayed_gets_its_result() {
+    let mut register = Register::default();
+    let proposer = proposer(1, NOW_MS);
+    run(&mut register, &proposer, request(1, INCREMENT));
+    let later = ProposingReplica { clock: Hlc::from_ms(NOW_MS + 6 * RECENT_MS), ..proposer };
+    assert_eq!(number(&run(&mut register, &later, retry(1, INCREMENT))), 1);
+}
+
+#[test]
 fn writes_outside_the_clock_limits_are_refused_and_reads_are_not() {
     let floor = request(5, INCREMENT).issued;
     let issued_max = request(7, INCREMENT).issued;

@@ -28,7 +28,7 @@ pub(super) struct CommandGroup {
 }
 
 impl CommandGroup {
-    /// Ends the request with `result`, unless a stall or a long lock has made it fail.
+    /// Ends the request with `result`, unless it outwaits the stall, long lock or outage behind its error.
     async fn finish(self, session: &Session, mut result: Result<Vec<Reply>, StoreError>) -> Finished {
         if result.is_err() {
             let attempt = async |start_by| {
@@ -39,6 +39,10 @@ impl CommandGroup {
             let suspects = if has_started { slice::from_ref(&self.key) } else { &[] };
             // Boxed, so that it does not enlarge the future of every request.
             result = Box::pin(session.repeat_after_delay(suspects, result, attempt)).await;
+            if let Some(write) = self.origins.iter().find(|origin| origin.is_write) {
+                let start_by = session.waits.start_by(write.arrival);
+                result = Box::pin(session.repeat_during_outage(start_by, result, attempt)).await;
+            }
         }
         Finished::Request { group: self, result }
     }

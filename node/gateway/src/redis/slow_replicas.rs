@@ -1,0 +1,98 @@
+//! Repeats the calls that slow replicas have made fail, and the writes that meet an outage within a raised
+//! `max_wait`. The store itself gives a single request more time.
+//!
+//! Invariant (I-400): only a command without effect is repeated, and only while its client is connected.
+
+use super::session::Session;
+use crate::cause::Cause;
+use crate::config::WAIT_MAX_DEFAULT;
+use crate::store::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, StoreError, slow_attempt_time};
+use anser_model::Key;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Most keys of a call whose replicas are checked.
+const CHECKED_KEYS_MAX: usize = 32;
+/// The pause before a call runs again with more time.
+const SLOW_PAUSE: Duration = Duration::from_millis(20);
+/// The pause before a further attempt during an outage.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
+
+/// The waits of one call for slow replicas.
+#[derive(Default)]
+pub(super) struct SlowReplicaWait {
+    /// Set once the call has met them.
+    ends_at: Option<Instant>,
+    /// The further time of its last attempt.
+    time: Duration,
+}
+
+impl SlowReplicaWait {
+    /// Returns the latest start of another attempt, if slow replicas explain the error of the last. Their
+    /// locks last longer too, so contention is no other cause.
+    pub(super) async fn outwait(
+        &mut self,
+        session: &Session,
+        error: &StoreError,
+        keys: &[Key],
+    ) -> Option<Instant> {
+        let store = session.store();
+        let keyspace = session.keyspace().ok()?;
+        // A coordinator also says so if it has no time left for another proposer.
+        let is_timeout = error.may_stem_from_lock() || *error == StoreError::ReplicasNotReady;
+        if !is_timeout
+            || !session.outwaits_slow_replicas()
+            || !keys.iter().take(CHECKED_KEYS_MAX).all(|key| store.reaches_majority(&keyspace, key))
+        {
+            return None;
+        }
+        sleep(SLOW_PAUSE).await;
+        let now = Instant::now();
+        let ends_at = *self.ends_at.get_or_insert(now + DELAY_WAIT_MAX);
+        self.time = slow_attempt_time(self.time, store.config().request_timeout);
+        (now < ends_at && session.is_known_connected()).then(|| ends_at.min(now + self.time))
+    }
+}
+
+impl Session {
+    fn outwaits_slow_replicas(&self) -> bool {
+        self.is_known_connected() && self.is_linearizable() && self.store().is_slow_without_overload()
+    }
+
+    /// Keeps the commands behind a success from failing because slow replicas have made it take `time`.
+    pub(crate) fn excuse_slow_success(&self, time: Duration) {
+        if time >= SLOW_WRITE_MIN && self.outwaits_slow_replicas() {
+            self.waits.restart();
+        }
+    }
+
+    /// Pauses after a linearizable write has failed temporarily. Returns whether it may run again before
+    /// `start_by`. An operator who has raised `max_wait` prefers waiting to errors.
+    pub(crate) async fn outwait_outage(&self, start_by: Instant) -> bool {
+        let is_raised = self.store().config().wait_max > WAIT_MAX_DEFAULT;
+        if !is_raised || !self.is_linearizable() || Instant::now() + OUTAGE_PAUSE >= start_by {
+            return false;
+        }
+        let paused =
+            self.store().wait_to_start(start_by, self.ending.run_until_cancelled(sleep(OUTAGE_PAUSE)));
+        paused.await.is_ok() && self.is_known_connected()
+    }
+
+    /// Replaces the failed `result` of a write with that of further attempts, while it outwaits an outage.
+    pub(crate) async fn repeat_during_outage<T>(
+        &self,
+        start_by: Instant,
+        mut result: Result<T, StoreError>,
+        mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        while result.as_ref().is_err_and(is_outage) && self.outwait_outage(start_by).await {
+            result = attempt(start_by).await;
+        }
+        result
+    }
+}
+
+/// Whether too few replicas have answered a request, which has had no effect.
+pub(super) fn is_outage(error: &StoreError) -> bool {
+    matches!(error.cause(), Cause::TooFewReplicas | Cause::TimedOut)
+}
