@@ -81,7 +81,7 @@ impl Repository {
             if generation.segments.is_empty() {
                 continue;
             }
-            if !std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "5") && recorded.is_none() && successor.is_some_and(|successor| number + 1 < successor) {
+            if recorded.is_none() && successor.is_some_and(|successor| number + 1 < successor) {
                 on_loss(AccessLoss::Unrecorded { generation: number + 1 });
             }
             successor = Some(number);
@@ -93,11 +93,11 @@ impl Repository {
                 newest = last.progress.access.map(|access| (generation, access));
             }
             // The predecessor of an incomplete generation is still being written.
-            if newest.is_some() && (found == recorded || std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "6")) && last.progress.complete_ms.is_some() {
+            if newest.is_some() && found == recorded && last.progress.complete_ms.is_some() {
                 break;
             }
         }
-        if let Some(date) = recorded.filter(|_| found < recorded && !std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "4")) {
+        if let Some(date) = recorded.filter(|_| found < recorded) {
             on_loss(AccessLoss::Recorded { time_ms: date.time_ms });
         }
         Ok(newest)

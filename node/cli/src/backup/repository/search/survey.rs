@@ -68,7 +68,7 @@ impl Survey {
             let view = match self.view(number, query.before_ms).await {
                 Ok(view) => view,
                 // A bucket may have moved old objects to an archive, which only a stalled keyspace needs.
-                Err(failure) if is_superseded || (std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "2") && !is_requested(number)) => {
+                Err(failure) if is_superseded => {
                     self.generations.insert(number, Err(failure));
                     GenerationView { number, hides_points: true, ..GenerationView::default() }
                 }
@@ -78,7 +78,6 @@ impl Survey {
             views.push(view);
         }
         views.reverse();
-        views.retain(|view| !std::env::var("RESTORE_BREAK").is_ok_and(|it| it == "3") || is_requested(view.number));
         absence::mark(&mut views, before_ms, now_ms());
         views.retain(|view| is_requested(view.number));
         Ok(views)
@@ -289,7 +288,7 @@ impl GenerationSurvey {
             is_clock_behind = before_ms.is_some()
                 && has_unchecked_clock(&found.progress)
                 && self.has_forced_end(point).await?
-                && (is_clock_behind || may_be_resumed || self.starts_too_early(point).await?);
+                && (is_clock_behind || (may_be_resumed && !std::env::var("CLOCKS_MUT").is_ok_and(|v| v == "7")) || self.starts_too_early(point).await?);
             if !is_clock_behind {
                 // The segments of the following round can already list other keyspaces.
                 return Ok(Some(self.preamble(point.last_segment).await?.unwrap_or(found)));
