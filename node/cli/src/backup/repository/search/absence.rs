@@ -45,7 +45,7 @@ fn find(view: &GenerationView, later: &[GenerationView], before_ms: u64, now_ms:
 /// Whether a writer of the `later` generations may have deleted one that ended at `last_ms`.
 fn may_have_expired(last_ms: u64, later: &[GenerationView], now_ms: u64) -> bool {
     // A generation that is dated ahead has ended by the time that a corrected one is complete.
-    let corrected = later.iter().filter_map(|view| view.period).filter(|it| it.epoch > 0 && !std::env::var("CLOCKS_MUT").is_ok_and(|v| v == "6"));
+    let corrected = later.iter().filter_map(|view| view.period).filter(|it| it.epoch > 0);
     let last_ms = corrected.filter_map(|it| it.complete_ms).fold(last_ms, u64::min);
     // This machine's clock may be behind.
     let now_ms = later.iter().filter_map(|view| view.period).map(|it| it.last_ms).fold(now_ms, u64::max);

@@ -288,7 +288,7 @@ impl GenerationSurvey {
             is_clock_behind = before_ms.is_some()
                 && has_unchecked_clock(&found.progress)
                 && self.has_forced_end(point).await?
-                && (is_clock_behind || (may_be_resumed && !std::env::var("CLOCKS_MUT").is_ok_and(|v| v == "7")) || self.starts_too_early(point).await?);
+                && (is_clock_behind || may_be_resumed || self.starts_too_early(point).await?);
             if !is_clock_behind {
                 // The segments of the following round can already list other keyspaces.
                 return Ok(Some(self.preamble(point.last_segment).await?.unwrap_or(found)));
