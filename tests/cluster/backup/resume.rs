@@ -2,6 +2,7 @@
 
 use super::failures::fill;
 use super::{ONE_NODE, path_in};
+use crate::access::{issue, run_as};
 use crate::members::start_node;
 use anser_testkit::{READY_WITHIN, Running, TestCluster, block_on, run, wait_for};
 use std::fs::{self, File};
@@ -56,20 +57,35 @@ fn repetition_completes_the_definition_of_the_keyspace_that_it_has_begun() {
         let shown = cluster.cli(&format!("keyspace show {name} --json")).exits(0).json();
         ["feed", "set_order", "ttl"].map(|field| shown[field].clone())
     };
-    // What returns each target to its state after the first change of the ring.
-    for (target, rewind) in [("copy", "--feed off --set-order executor"), ("default", "--feed off --ttl off")]
-    {
-        let restore = format!("restore {file} --keyspace app --into {target} --overwrite");
-        cluster.cli(&format!("{restore} --consistency 9")).exits(2);
-        assert_eq!(records(&cluster), 1);
-        cluster.cli(&format!("keyspace alter {target} {rewind}")).exits(0);
-        cluster.cli(&restore).exits(0);
-        assert_eq!(definition(target), definition("app"));
-        assert_eq!(records(&cluster), 0);
-    }
+    let restore = format!("restore {file} --keyspace app --into copy");
+    cluster.cli(&format!("{restore} --consistency three")).exits(2).reports(&["no key was written"]);
+    assert_eq!(records(&cluster), 1);
+    // This is its state after the first change of the ring.
+    cluster.cli("keyspace alter copy --feed off --set-order executor").exits(0);
+    cluster.cli(&restore).exits(0);
+    assert_eq!(definition("copy"), definition("app"));
+    assert_eq!(records(&cluster), 0);
+
     cluster.cli("keyspace create own --ttl 1d").exits(0);
     let restore = format!("restore {file} --keyspace app --into own --overwrite");
     cluster.cli(&restore).exits(0).reports(&["feed is off instead of 1h"]);
+}
+
+/// A client may not create `later`, so its restore stops after it has begun with `default`.
+#[test]
+fn repetition_completes_the_definition_of_the_default_keyspace() {
+    let cluster = TestCluster::start_as(ONE_NODE);
+    let file = path_in(cluster.scratch(), "backup");
+    issue(&cluster, "client", "job");
+    cluster.cli("keyspace create later").exits(0);
+    cluster.cli("keyspace alter default --feed 1h --ttl 1d").exits(0);
+    cluster.cli(&format!("backup {file}")).exits(0);
+    cluster.cli("keyspace drop later --yes").exits(0);
+    cluster.cli("keyspace alter default --feed off --ttl off").exits(0);
+    run_as(&cluster, "job", &format!("restore {file}")).exits(6);
+    cluster.cli("keyspace alter default --feed 1h").exits(0);
+    cluster.cli(&format!("restore {file}")).exits(0);
+    assert_eq!(cluster.cli("keyspace show default --json").exits(0).json()["ttl"], "1d");
 }
 
 #[test]
