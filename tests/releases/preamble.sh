@@ -27,3 +27,13 @@ start_cluster() {
 await_ready() {
     for _ in {1..600}; do grep -qx ready ready && break; sleep 0.1; done
 }
+
+# Stops a cluster whose only node was killed, checks its data, and writes the archive `saved`.
+save_killed_node() {
+    kill "$dev" 2> /dev/null || true
+    wait "$dev" || true
+    "$anser" store check cluster/n1/data
+    rm -f cluster/n1/{log,pid}
+    tar -C cluster --sparse --sort=name --owner=0 --group=0 -cf - . | gzip -9n > "$saved"
+    ls -l "$saved"
+}

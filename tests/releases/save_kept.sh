@@ -25,9 +25,4 @@ redis GETDEL token
 # A small reply is confirmed after a second.
 kill -KILL "$(cat cluster/n1/pid)"
 
-kill "$dev" 2> /dev/null || true
-wait "$dev" || true
-"$anser" store check cluster/n1/data
-rm -f cluster/n1/{log,pid}
-tar -C cluster --sparse --sort=name --owner=0 --group=0 -cf - . | gzip -9n > "$saved"
-ls -l "$saved"
+save_killed_node
