@@ -58,6 +58,8 @@ pub struct CommandWork {
     pub moved_bytes: usize,
     /// The writes of that workspace or fork.
     pub writes: usize,
+    /// The memory of the whole call's writes.
+    pub written_bytes: usize,
 }
 
 /// An evaluation in progress. After a [`Halt`] it must be discarded.
@@ -259,6 +261,7 @@ impl Workspace {
             keys: self.footprint.key_count(),
             moved_bytes: self.moved_bytes,
             writes: self.write_count,
+            written_bytes: self.written_bytes,
         }
     }
 

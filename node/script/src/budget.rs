@@ -22,8 +22,11 @@ const KEYS_PER_ALLOWANCE: usize = 8192;
 const MOVED_BYTES_PER_ALLOWANCE: usize = 16 << 20;
 /// The same for its writes. A script that moves a backlog between two collections has few keys.
 const WRITES_PER_ALLOWANCE: usize = 8192;
-/// No run gets more than this multiple of its time and its instructions.
+/// Those earn a run at most this multiple of its time and its instructions.
 const ALLOWANCES_MAX: u32 = 5;
+/// It gets them once more for each multiple of this much written data, which is limited itself. A write of
+/// many small elements takes more time than its size earns above.
+const WRITTEN_BYTES_PER_ALLOWANCE: usize = 4 << 20;
 
 /// The resources that one run may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -160,7 +163,8 @@ fn allowances(work: CommandWork) -> u32 {
     let earned = work.keys / KEYS_PER_ALLOWANCE
         + work.writes / WRITES_PER_ALLOWANCE
         + work.moved_bytes / MOVED_BYTES_PER_ALLOWANCE;
-    u32::try_from(1 + earned).unwrap_or(u32::MAX).min(ALLOWANCES_MAX)
+    let for_writes = u32::try_from(work.written_bytes / WRITTEN_BYTES_PER_ALLOWANCE).unwrap_or(u32::MAX);
+    u32::try_from(1 + earned).unwrap_or(u32::MAX).min(ALLOWANCES_MAX).saturating_add(for_writes)
 }
 
 /// Accounts for work, and fails if the run must end.
@@ -227,8 +231,11 @@ mod tests {
         for (keys, moved_mib, expected) in
             [(0, 0, 1), (8191, 15, 1), (8192, 0, 2), (8192, 32, 4), (32_768, 0, 5), (262_144, 1024, 5)]
         {
-            assert_eq!(allowances(CommandWork { keys, moved_bytes: moved_mib << 20, writes: 0 }), expected);
+            let work = CommandWork { keys, moved_bytes: moved_mib << 20, writes: 0, written_bytes: 0 };
+            assert_eq!(allowances(work), expected);
         }
-        assert_eq!(allowances(CommandWork { keys: 2, moved_bytes: 0, writes: 20_000 }), 3);
+        let work = CommandWork { keys: 2, moved_bytes: 0, writes: 20_000, written_bytes: 0 };
+        assert_eq!(allowances(work), 3);
+        assert_eq!(allowances(CommandWork { written_bytes: 64 << 20, ..work }), 19);
     }
 }

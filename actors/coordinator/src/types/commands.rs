@@ -65,9 +65,17 @@ pub(crate) fn read_whole(commands: &mut [Command]) {
     }
 }
 
+/// The image of a key must reach its gateway even while a large transaction's edits are being flushed.
+fn counted_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Image(image) => image.counted_bytes(),
+        _ => reply.payload_bytes(),
+    }
+}
+
 /// The reply to a request. It fails if the replies are too large, which leaves a write *unknown*.
 pub(crate) fn executed(replies: Vec<Reply>, receipt: Receipt) -> Result<ExecuteReply, Failure> {
-    if replies.iter().map(Reply::payload_bytes).sum::<usize>() > REPLY_BYTES_MAX {
+    if replies.iter().map(counted_bytes).sum::<usize>() > REPLY_BYTES_MAX {
         return Err(too_large(REPLY_BYTES_MAX));
     }
     let Receipt { replicas, durable, fallbacks, ring_version } = receipt;

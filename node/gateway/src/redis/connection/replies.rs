@@ -273,9 +273,9 @@ mod tests {
         let value = Bytes::from(vec![0; 1 << 20]);
         let ticket = replies.reserve_parts(100, combine);
         for part in 0..100 {
-            assert_eq!(replies.has_failed(ticket), part > 64);
+            assert_eq!(replies.has_failed(ticket), part > REPLY_BYTES_MAX >> 20);
             replies.fill_part(ticket, part, false, Ok(Reply::Bytes(value.clone())), Protocol::Resp2);
-            assert!(replies.bytes() <= if part < 64 { REPLY_BYTES_MAX } else { 1000 });
+            assert!(replies.bytes() <= if part < REPLY_BYTES_MAX >> 20 { REPLY_BYTES_MAX } else { 1000 });
         }
         assert!(replies.pop().unwrap().frame.is_error());
     }

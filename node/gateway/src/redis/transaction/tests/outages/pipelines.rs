@@ -42,12 +42,12 @@ fn delete_does_not_run_after_a_failed_pop() {
 
 #[test]
 fn delete_does_not_run_after_a_refused_script_or_block_that_reads() {
-    // Four copies of the list exceed the limit on replies.
+    // Five copies of the list exceed the limit on replies.
     let script =
-        "local all = {} for i = 1, 4 do all[i] = redis.call('LRANGE', KEYS[1], 0, -1) end return all";
+        "local all = {} for i = 1, 5 do all[i] = redis.call('LRANGE', KEYS[1], 0, -1) end return all";
     for (read, queued) in [
         (format!("EVAL \"{script}\" 1 large"), 0),
-        (format!("MULTI\n{}INCR batches\nEXEC", "LRANGE large 0 -1\n".repeat(4)), 6),
+        (format!("MULTI\n{}INCR batches\nEXEC", "LRANGE large 0 -1\n".repeat(5)), 7),
     ] {
         Setup::real(true).run(async |worker| {
             let job = "x".repeat(9 << 20);
