@@ -84,7 +84,11 @@ fn backlog_of_64_mib_is_read_in_a_block_and_moved_by_a_script() {
     assert_eq!(length_of(moved), count);
     // A script gets the list's image, also while that has all the moved jobs as edits.
     let read = "EVAL redis.call('ZCARD',KEYS[1]);return(redis.call('LLEN',KEYS[2])) 2 delayed queue";
-    connection.expect(read, &count.to_string());
+    wait_for("the script reads the list", LONG_WAIT, || {
+        let reply = connection.run(read).to_string();
+        assert!(!reply.contains("exceeds"), "{reply}");
+        reply == count.to_string()
+    });
     await_reply(&mut connection, "ZCARD delayed", "1");
     await_reply(&mut connection, "LLEN notify", &count.to_string());
 }
