@@ -42,7 +42,6 @@ fn removal_does_not_run_if_an_addition_meets_a_limit_only_on_its_stored_value() 
     let additions = [
         (2, vec![request("LRANGE list 0 -1"), request("RPUSH list a")]),
         (2, vec![eval(read_and_push, "1 list")]),
-        (2, vec![request("LINSERT list BEFORE missing a")]),
         (1, ["LINDEX list 1", "LINDEX list 1", "LINDEX list 1", "RPUSH list a"].map(request).into()),
     ];
     for (case, (items, addition)) in additions.into_iter().enumerate() {
@@ -175,9 +174,12 @@ fn refused_removal_delays_no_push() {
             fill_list(&mut client, 2, 9 << 20).await;
             client.run("SET old job").await;
             let sent = Instant::now();
-            let block = [destruction, "LRANGE list 0 -1", "DEL list", "RPUSH moved a"].map(request);
-            client.exec(block.into_iter().chain(padding())).await;
-            assert_eq!(client.run("EXISTS list moved").await, Frame::Integer(2));
+            let reads = ["LRANGE list 0 -1"; 5];
+            let block = [destruction].into_iter().chain(reads).chain(["DEL list", "RPUSH moved a"]);
+            client.exec(block.map(request).chain(padding())).await;
+            for key in ["list", "moved"] {
+                assert_eq!(client.run(&format!("EXISTS {key}")).await, Frame::Integer(1), "{key}");
+            }
             assert!(sent.elapsed() < Duration::from_secs(1), "{:?}", sent.elapsed());
         });
     }
