@@ -184,7 +184,7 @@ impl RegisterStep<'_> {
                 RegisterReply::Proposed { state, id, verdicts, gc_generation }
             }
         };
-        // The round of a large proposal outlives its calls, and would hold up its key without the second reply.
+        // The round of a large proposal outlives its calls, and needs the second reply to end.
         let state_kib =
             if let RegisterReply::Proposed { state, .. } = &reply { state.len() / 1024 } else { 0 };
         let mut requester = self.operation.requester;

@@ -100,8 +100,8 @@ impl Validated {
     }
 
     fn within_limits(self, view: &mut View) -> Result<Validated, Failure> {
-        // Not tied to this node's view of the protocol, which can lag behind the sender's. Only a gateway that
-        // knows that every member accepts long steps sends one.
+        // Not tied to this node's view of the protocol, which can lag behind the sender's. Only a gateway
+        // that knows that every member accepts long steps sends one.
         let commands_max =
             if self.request.transaction().is_some() { STEP_COMMANDS_MAX } else { COMMANDS_MAX };
         check_limits(&self.request.commands, commands_max, view.config.value_bytes_max)?;

@@ -3,7 +3,7 @@
 //! | plan | commit |
 //! |---|---|
 //! | commands that fit one request | that [request](super::request) |
-//! | any other, or reads beyond a replica's limit, if its client may run transactions | [combined](super::combined) with other waiting plans |
+//! | any other, or a very long read, if its client may run transactions | [combined](super::combined) |
 //! | any other, in an available keyspace or with a read grant | by [revision](super::revision) |
 
 use super::call::{self, Prepared, ScriptCall};
