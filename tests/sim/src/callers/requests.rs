@@ -2,7 +2,7 @@
 //!
 //! Its futures use no wakers. The process polls all of them after every event.
 
-use super::stalls;
+use super::baton;
 use crate::clients::job_queues::refuses_extension;
 use crate::kernel::MS;
 use crate::oracle::job_queues::QueueEnding;
@@ -13,7 +13,7 @@ use anser_machine::Now;
 use anser_model::state::register::{
     ASKING_MS_MAX, Request, RequestExtension, commits_block, hands_over_data,
 };
-use anser_model::types::operation::{Command, Reply};
+use anser_model::types::operation::{Command, PieceCommand, Reply};
 use anser_model::{Hlc, Key, KeyspaceName, RequestId};
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::consensus::register::{ExecuteReply, ExecuteRequest};
@@ -42,6 +42,8 @@ const STAYING_CLIENTS: u64 = 500_000;
 const MOVING_PROCESSES: u64 = 250_000;
 /// A gateway discards a confirmation after this many failed requests.
 const CONFIRMATION_FAILURES_MAX: u32 = 360;
+/// The longest delay of an inspection of a baton's key. Other nodes pass the baton several times meanwhile.
+const INSPECTION_US_MAX: u64 = 300 * MS;
 /// A gateway asks only its own coordinator.
 const ROUTE: RetryRoute = RetryRoute { candidates: 1, latency: Duration::ZERO };
 
@@ -180,6 +182,15 @@ pub(super) async fn join_all<T>(futures: impl Iterator<Item = impl Future<Output
     running.into_iter().filter_map(|(_, result)| result).collect()
 }
 
+/// Spreads a pass over the baton's keys in time, as if many other keys were inspected between them.
+async fn delay_inspection(wiring: &RefCell<Wiring>, part: &Part) {
+    let is_inspection = matches!(part.commands.first(), Some(Command::Piece(PieceCommand::Inspect { .. })));
+    if is_inspection && baton::keys().contains(&part.key) && !wiring.borrow().is_healed {
+        let us = wiring.borrow_mut().rng.below(INSPECTION_US_MAX);
+        sleep(wiring, us).await;
+    }
+}
+
 /// Runs the requests of a batch concurrently, and returns their results in order.
 pub(super) async fn send_all(
     wiring: &RefCell<Wiring>,
@@ -187,7 +198,7 @@ pub(super) async fn send_all(
     timeout: Duration,
 ) -> Vec<Result<Vec<Reply>, PartError<OpError>>> {
     let send_part = |part: Part| async move {
-        stalls::before_part(wiring, &part).await;
+        delay_inspection(wiring, &part).await;
         let is_write = !part.commands.iter().all(Command::is_read);
         let has_client = wiring.borrow_mut().rng.chance(STAYING_CLIENTS);
         let is_move = wiring.borrow().has_only_moves && part.commands.iter().any(Command::stores_data);

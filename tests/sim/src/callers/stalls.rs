@@ -1,11 +1,8 @@
 //! The slow phases of a large batch, which the small calls of a run would never have.
 
-use super::baton;
 use super::requests::{Wiring, send_all, sleep};
 use crate::kernel::MS;
-use anser_model::types::operation::{
-    Claim, Command, PieceCommand, RENEWED_LEASE_MS_MIN, Reply, TransactionCommand,
-};
+use anser_model::types::operation::{Claim, Command, RENEWED_LEASE_MS_MIN, Reply, TransactionCommand};
 use anser_proto::Capability;
 use anser_proto::drivers::transaction::Part;
 use std::cell::RefCell;
@@ -22,17 +19,6 @@ const RENEWALS: usize = 8;
 const RENEWAL_INTERVAL_US: u64 = 350 * MS;
 /// Probability, per million, that such a run also delays tombstone GC.
 const GC_DELAYS: u64 = 250_000;
-/// The longest delay of an inspection of a baton's key. Other nodes pass the baton several times meanwhile.
-const INSPECTION_US_MAX: u64 = 300 * MS;
-
-/// Spreads a pass over the baton's keys in time, as if many other keys were inspected between them.
-pub(super) async fn before_part(wiring: &RefCell<Wiring>, part: &Part) {
-    let is_inspection = matches!(part.commands.first(), Some(Command::Piece(PieceCommand::Inspect { .. })));
-    if is_inspection && baton::keys().contains(&part.key) && !wiring.borrow().is_healed {
-        let us = wiring.borrow_mut().rng.below(INSPECTION_US_MAX);
-        sleep(wiring, us).await;
-    }
-}
 
 /// The claim of a wave that locks secondaries.
 fn claim_of(parts: &[Part]) -> Option<&Claim> {
