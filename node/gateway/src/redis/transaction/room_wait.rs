@@ -28,7 +28,9 @@ impl<'a> RoomWait<'a> {
     pub(super) async fn outwait(&mut self, error: &StoreError) -> Option<Instant> {
         let session = self.session;
         let is_awaited = || session.is_known_connected() && !session.must_give_way();
-        if *error != StoreError::NoRoomForMove || !is_awaited() {
+        // The calls of a refused batch run alone, and then contend for their keys.
+        let is_contended = self.pauses > 0 && *error == StoreError::Locked;
+        if !(*error == StoreError::NoRoomForMove || is_contended) || !is_awaited() {
             return None;
         }
         let longest = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, self.pauses));
