@@ -18,16 +18,17 @@ pub enum CommitLog {
     Files,
 }
 
-/// The records that count as durable only once the witness is synced too. Their loss is then noticed even if
+/// The writes that count as durable only once the witness is synced too. Their loss is then noticed even if
 /// a power failure and damage to the log's end coincide.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SyncWitness {
     /// None.
     Off,
-    /// Those of linearizable keyspaces. Consensus is unsafe if a replica forgets its vote.
+    /// Those that other replicas cannot repair if their loss goes unnoticed: registers, states with cells,
+    /// and slots.
     #[default]
-    Linearizable,
+    Critical,
     /// All.
     All,
 }
@@ -49,7 +50,7 @@ pub struct DiskConfig {
     pub open_volumes_max: usize,
     /// Where the commit log is written.
     pub commit_log: CommitLog,
-    /// The records that wait for a sync of the witness.
+    /// The writes that wait for a sync of the witness.
     pub sync_witness: SyncWitness,
     /// Size at which a log segment is sealed.
     pub log_segment_bytes: u64,

@@ -2,7 +2,7 @@
 //! log and manifest.
 //!
 //! sled silently opens a corrupt file at an earlier state, which could undo acknowledged writes. The witness
-//! is written after each sync, so it is never ahead of the store. It is synced only for the records that
+//! is written after each sync, so it is never ahead of the store. It is synced only for the writes that
 //! [`SyncWitness`](crate::SyncWitness) selects, so it may lag. A store that is behind its witness has lost
 //! acknowledged data. Single trees can roll back too, and a rolled-back slot looks intact, so the witness
 //! also counts the writes of each slot.
@@ -11,6 +11,7 @@
 
 pub(super) use anser_storage::store::witness::{SyncedPositions, decode};
 
+use super::durable::sync_dir;
 use super::retry::retry_transient;
 use anser_storage::store::StoreError;
 use anser_storage::store::witness::encode;
@@ -81,6 +82,7 @@ impl Witness {
             // writeback takes half a minute.
             witness.record(|_| ())?;
             witness.sync()?;
+            sync_dir(dir).map_err(failed)?;
         }
         Ok(witness)
     }

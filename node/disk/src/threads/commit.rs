@@ -6,7 +6,7 @@
 //! 1. Collects the shards' log records and the writes of *slots*, the actors' small durable values.
 //! 2. Appends the records to the open *segment* of the commit log, and syncs.
 //! 3. Updates the *witness*, a file with the synced positions, by which recovery notices a log that has lost
-//!    its end. Some records also need a sync of it.
+//!    its end. Some writes also need a sync of it.
 //! 4. Tells each shard its last durable log position. Only then does the shard acknowledge its writes as
 //!    durable.
 //!
@@ -210,7 +210,7 @@ impl Group {
         match request {
             DiskRequest::Append(record) => {
                 if !self.syncs_witness {
-                    self.syncs_witness = witness::is_needed(store.config.sync_witness, &record.bytes);
+                    self.syncs_witness = witness::is_needed_by_record(store.config.sync_witness, &record.bytes);
                 }
                 self.record_bytes += record.bytes.len() as u64;
                 self.put(shard_of(origin)?, record.lsn, record.bytes);
@@ -232,6 +232,7 @@ impl Group {
                     self.stale.push(cell.write(&store.trees, &bytes)?);
                 }
                 self.saves = true;
+                self.syncs_witness |= witness::is_needed_by_slot(store.config.sync_witness);
                 self.answers.entry(origin).or_default().push(Feedback::Saved { slot });
             }
             DiskRequest::Load { slot } => {

@@ -4,27 +4,42 @@
 //! The witness's sync must follow the log's. If both ran together, a power failure could leave the witness
 //! ahead of the log, which would look like damage on every node at once.
 //!
-//! Invariant: groups are answered in their order, and only after the sync that they need (I-440, I-441).
-//! The shards' limits on unsynced records bound the queue.
+//! Invariant: groups are answered in their order, and only after the sync that they need (I-440, I-441,
+//! I-485, I-486). The shards' limits on unsynced records bound the queue.
 
 use crate::config::SyncWitness;
 use crate::jobs::{SyncedGroup, WrittenGroup};
 use crate::store::Store;
 use crate::witness::SyncedPositions;
+use anser_model::KeyState;
 use anser_model::state::register::Register;
 use anser_storage::record;
 use anser_storage::store::StoreError;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// Whether a new log record must wait for a sync of the witness. Every promise, proposal and page of a
-/// linearizable keyspace is a register. A purge is not, but losing one only brings back what was garbage.
-pub(super) fn is_needed(setting: SyncWitness, record: &[u8]) -> bool {
+/// Whether a new log record must wait for a sync of the witness.
+pub(super) fn is_needed_by_record(setting: SyncWitness, record: &[u8]) -> bool {
     match setting {
         SyncWitness::Off => false,
-        SyncWitness::Linearizable => record::state_in(record).is_some_and(Register::is_encoded_in),
+        SyncWitness::Critical => record::state_in(record).is_some_and(is_critical),
         SyncWitness::All => true,
     }
+}
+
+/// Whether a slot write must wait for a sync of the witness. Its second copy outlives the log's end, and may
+/// vouch for earlier records: a new GC generation lets the other replicas erase the tombstones among them.
+pub(super) fn is_needed_by_slot(setting: SyncWitness) -> bool {
+    setting != SyncWitness::Off
+}
+
+/// Whether a shard would harm other replicas if it forgot a state.
+///
+/// Every promise, proposal and page of a linearizable keyspace is a register. A purge is not, but losing one
+/// only brings back what was garbage. A shard that forgot its cells would keep its writer ID, and its next
+/// update would remove them from all replicas.
+fn is_critical(state: &[u8]) -> bool {
+    Register::is_encoded_in(state) || KeyState::encoded_has_cells(state)
 }
 
 /// Completes a group on the commit thread, or passes it to the witness thread. That costs a wake-up, which

@@ -98,13 +98,13 @@ fn http_hosts_are_a_list_of_names() {
 }
 
 #[test]
-fn witness_is_synced_for_linearizable_keyspaces_unless_configured() {
+fn witness_is_synced_for_critical_writes_unless_configured() {
     use crate::disk::SyncWitness;
     let set_to = |value: &str| parse(&format!("{GOOD}[storage]\nsync_witness = {value}\n"), &[]);
-    assert_eq!(parse(GOOD, &[]).unwrap().sync_witness, SyncWitness::Linearizable);
+    assert_eq!(parse(GOOD, &[]).unwrap().sync_witness, SyncWitness::Critical);
     assert_eq!(set_to("\"all\"").unwrap().sync_witness, SyncWitness::All);
     assert_eq!(parse(GOOD, &[("ANSER_STORAGE_SYNC_WITNESS", "off")]).unwrap().sync_witness, SyncWitness::Off);
-    assert!(set_to("\"on\"").unwrap_err().contains("`off`, `linearizable`, `all`"));
+    assert!(set_to("\"on\"").unwrap_err().contains("`off`, `critical`, `all`"));
 }
 
 #[test]

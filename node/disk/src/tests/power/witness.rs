@@ -6,8 +6,10 @@ use crate::tests::formats::upgrade_format;
 use crate::tests::{DiskConfig, Node, config, directory, log_damage, open, open_idle, open_with, wait_until};
 use crate::witness::decode;
 use anser_machine::{DiskClient, DiskRequest, Feedback, SlotName, Superseded};
+use anser_model::state::ExecutingReplica;
 use anser_model::state::register::{Ballot, Register};
-use anser_model::{Hlc, KeyState};
+use anser_model::types::operation::{Command, SetCommand};
+use anser_model::{DotAuthor, Hlc, InstanceId, KeyState, NodeId};
 use anser_proto::Version;
 use anser_storage::conformance::shard::key;
 use anser_storage::record::{self, LossRecord};
@@ -21,13 +23,37 @@ fn promise() -> Bytes {
     record::encode(&key(1), &KeyState::from(register).encode(), Superseded::NOTHING).bytes
 }
 
+/// The record of a set in an available keyspace.
+fn set_update() -> Bytes {
+    let executor = ExecutingReplica {
+        writer: 1,
+        author: DotAuthor { node: NodeId([1; 16]), life: InstanceId(1) },
+        counter: 0,
+        now_ms: 1_000_000,
+        clock: Hlc::default(),
+        floor: Hlc::default(),
+        default_ttl_ms: None,
+        value_bytes_max: 1 << 20,
+    };
+    let add = Command::Set(SetCommand::Add(vec!["member".into()]));
+    let mut state = KeyState::default();
+    assert!(state.update(&executor, [[add].as_slice()]).is_changed());
+    record::encode(&key(1), &state.encode(), Superseded::NOTHING).bytes
+}
+
 /// Whether a start notices the loss of the only record, if the power has failed at its acknowledgement.
 fn notices_loss(config: &DiskConfig, record: &Bytes) -> bool {
+    notices_loss_after(config, record, |_| ())
+}
+
+/// Like [`notices_loss`], if the power has failed after `last_step`.
+fn notices_loss_after(config: &DiskConfig, record: &Bytes, last_step: impl FnOnce(&Node)) -> bool {
     let (_guard, dir) = directory();
     let node = open_with(&dir, config).unwrap();
     upgrade_format(&node, Version::NEWEST);
     node.append(0, 1, record.clone());
     node.answers.durable(0, 1);
+    last_step(&node);
     let witness_after_the_cut = recorder::synced_content(&dir.join("witness"));
     node.close();
 
@@ -45,9 +71,22 @@ fn vote_that_is_destroyed_in_a_power_cut_is_reported_by_default() {
     recorder::for_each_seed(0..1, |_| {
         let put = log_damage::written(1);
         assert!(notices_loss(&config(), &promise()));
-        assert!(!notices_loss(&config(), &put), "an available keyspace pays for no second sync");
+        assert!(!notices_loss(&config(), &put), "a plain put pays for no second sync");
         assert!(notices_loss(&DiskConfig { sync_witness: SyncWitness::All, ..config() }, &put));
         assert!(!notices_loss(&DiskConfig { sync_witness: SyncWitness::Off, ..config() }, &promise()));
+    });
+}
+
+#[test]
+fn collection_update_that_is_destroyed_in_a_power_cut_is_reported_by_default() {
+    recorder::for_each_seed(0..1, |_| assert!(notices_loss(&config(), &set_update())));
+}
+
+#[test]
+fn slot_never_silently_outlives_an_earlier_record() {
+    recorder::for_each_seed(0..1, |_| {
+        let save = |node: &Node| node.save(SlotName::Peers, Bytes::from_static(b"slot"));
+        assert!(notices_loss_after(&config(), &log_damage::written(1), save));
     });
 }
 
