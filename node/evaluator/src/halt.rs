@@ -34,6 +34,15 @@ pub enum Refusal {
     /// The writes exceed their limit.
     #[error("the writes exceed the limit of {} MiB; split them", WRITTEN_BYTES_MAX >> 20)]
     Writes,
+    /// The writes to one collection need more memory than the node has.
+    #[error(
+        "the writes to one collection exceed the {mib} MiB that this node's memory allows; \
+         split them, or raise [limits] memory on all nodes"
+    )]
+    Memory {
+        /// The limit on one draft.
+        mib: usize,
+    },
     /// The keys exceed a limit of transactions.
     #[error("{0}; split it")]
     Keys(TransactionLimit),

@@ -150,6 +150,20 @@ fn expired_value_is_absent_and_is_deleted_before_its_writes() {
 }
 
 #[test]
+fn draft_beyond_the_memory_is_refused() {
+    let limits = WorkspaceLimits { draft_bytes_max: 1000, ..WorkspaceLimits::default() };
+    let open = LoadedKeys { is_open: true, ..LoadedKeys::default() };
+    let halt = |lines: &[&str]| evaluate_within(limits, &open, lines).err();
+    let refused = Some(Refusal::Memory { mib: 0 }.into());
+    let element = "x".repeat(600);
+    let push = format!("RPUSH list {element}");
+    assert_eq!(halt(&[&push, &format!("RPUSH other {element}")]), None);
+    assert_eq!(halt(&[&push, "LPOP list", &push]), None);
+    assert_eq!(halt(&[&push, &push]), refused);
+    assert_eq!(halt(&[&format!("ZADD ranks 1 {element}")]), refused);
+}
+
+#[test]
 fn fork_counts_only_once_it_is_joined() {
     let limits =
         WorkspaceLimits { written_bytes_max: 2 * size_of::<Command>(), ..WorkspaceLimits::default() };

@@ -24,6 +24,9 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
+/// A write adds at most about this multiple of its size to a draft. A member's new score takes three edits.
+const EDITS_PER_WRITTEN_BYTE: usize = 3;
+
 /// The limits of one evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WorkspaceLimits {
@@ -31,6 +34,8 @@ pub struct WorkspaceLimits {
     pub reply_bytes_max: usize,
     /// The memory of all writes.
     pub written_bytes_max: usize,
+    /// The size of one key's draft, of which each replica needs a multiple in memory (I-432).
+    pub draft_bytes_max: usize,
     /// More writes to one key are replaced with a write of their result.
     pub key_writes_max: usize,
     /// The limits of one large collection.
@@ -42,6 +47,7 @@ impl Default for WorkspaceLimits {
         WorkspaceLimits {
             reply_bytes_max: REPLY_BYTES_MAX,
             written_bytes_max: WRITTEN_BYTES_MAX,
+            draft_bytes_max: usize::MAX,
             // Their request also holds a condition, or a step of a transaction.
             key_writes_max: COMMANDS_MAX - 1,
             edits: EditLimits::Largest,
@@ -448,6 +454,11 @@ impl Workspace {
         self.written_bytes += size_of::<Command>() + write.payload_bytes();
         if self.written_bytes > self.limits.written_bytes_max {
             return Err(Refusal::Writes.into());
+        }
+        // The edits of an earlier transaction must not stop a small call.
+        let stored_bytes = self.state.entry(key).map_or(0, |entry| entry.value.draft_bytes());
+        if stored_bytes.min(self.written_bytes * EDITS_PER_WRITTEN_BYTE) > self.limits.draft_bytes_max {
+            return Err(Refusal::Memory { mib: self.limits.draft_bytes_max >> 20 }.into());
         }
         self.write_count += 1;
         self.writes.entry(key.clone()).or_default().push(write);

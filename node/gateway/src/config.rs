@@ -43,6 +43,8 @@ pub struct Config {
     pub connections_max: usize,
     /// The limit on the buffers of all connections together. The copies in transactions have the same limit.
     pub buffer_bytes_max: usize,
+    /// The size limit of one collection's draft, which follows from the node's memory.
+    pub draft_bytes_max: usize,
     /// The size limit of a value.
     pub value_bytes_max: usize,
     /// Most requests of the gateway at the coordinators, from all threads together. Further requests wait.
@@ -139,6 +141,7 @@ impl Default for Config {
             tls: None,
             connections_max: 10_000,
             buffer_bytes_max: 96 << 20,
+            draft_bytes_max: usize::MAX,
             value_bytes_max: anser_model::key::VALUE_BYTES_MAX,
             requests_max: 2048,
             wait_max: WAIT_MAX_DEFAULT,

@@ -156,7 +156,10 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         let bytes = self.guesses.bytes() * RESERVATION_GROWTH;
         self.guesses.forget();
         // The wait for memory takes the place of the restart's pause.
-        if self.driver.restart(1.0).is_none() || !self.host.await_memory(bytes, self.time_left()).await {
+        if self.driver.restart(1.0).is_none() || !self.await_turn().await {
+            return false;
+        }
+        if !self.host.await_memory(bytes, self.time_left()).await {
             return false;
         }
         // A TTL must not count from before the wait.
@@ -387,6 +390,9 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         self.written_bytes = evaluation.written_bytes();
         self.size = self.size_of(&evaluation);
         self.prolong();
+        if self.needs_turn() && !self.host.try_take_turn() {
+            return Err(LoadError::Failed(CallFailure::NoMemory));
+        }
         Ok(evaluation)
     }
 

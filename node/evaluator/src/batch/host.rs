@@ -147,7 +147,17 @@ pub trait BatchHost {
     /// Releases the reservation, and waits for one of `bytes`. Returns whether it has succeeded in time.
     async fn await_memory(&self, bytes: usize, timeout: Duration) -> bool;
 
-    /// Releases the reservation.
+    /// Takes the gateway's only *turn* for large writes, unless another batch has it.
+    fn try_take_turn(&self) -> bool {
+        true
+    }
+
+    /// Releases the reservation, and waits for the turn. Returns whether it has succeeded in time.
+    async fn await_turn(&self, _timeout: Duration) -> bool {
+        true
+    }
+
+    /// Releases the reservation and the turn.
     fn release_memory(&self);
 
     /// Whether a call is overdue, and its client has left.

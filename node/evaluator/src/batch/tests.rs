@@ -349,6 +349,19 @@ fn batch_releases_its_locks_before_it_waits_for_memory() {
 }
 
 #[test]
+fn large_write_waits_for_its_turn() {
+    let gateway = Gateway::default();
+    gateway.is_turn_taken.set(true);
+    gateway.run(&["block INCR a; INCR b"]);
+    assert!(gateway.is_turn_taken.get());
+    let value = "x".repeat(9 << 20);
+    gateway.run(&[&format!("block INCR a; SET b {value}; SET c {value}")]);
+    let requests = gateway.requests().join("; ");
+    assert!(requests.contains("lock a; release a; await turn; await memory; lock a"), "{requests}");
+    assert_eq!(gateway.plain("GET a"), Frame::bulk("2"));
+}
+
+#[test]
 fn pages_need_memory_too() {
     let gateway = Gateway::default();
     gateway.fill_paged("jobs", 1000);

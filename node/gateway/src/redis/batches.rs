@@ -7,6 +7,8 @@
 //! Invariant: a task that waits for memory holds no admission. The tasks that have the memory may be waiting
 //! for admission, and so may plain commands.
 
+mod evaluated;
+
 use super::commit_hold::CommitHold;
 use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
@@ -21,6 +23,7 @@ use anser_model::{Hlc, Key, KeyspaceId};
 use anser_proto::consensus::limits::KEYS_MAX;
 use anser_proto::drivers::transaction::{Part, PartError, TransactionDriver};
 use anser_proto::{Tick, Version};
+use evaluated::EvaluatedCalls;
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -234,47 +237,6 @@ struct Runner<'a> {
     hold: Option<CommitHold>,
 }
 
-/// The calls that the current batch has evaluated, whose writes its requests may carry.
-#[derive(Default)]
-struct EvaluatedCalls {
-    clients: Vec<EvaluatedClient>,
-    /// Whether one of them is no move.
-    may_add_data: bool,
-}
-
-/// The parts of a [`Ticket`] that show whether its client waits.
-struct EvaluatedClient {
-    parted: CancellationToken,
-    give_way: Option<GiveWaySignal>,
-    messages: mpsc::UnboundedSender<BatchMessage>,
-}
-
-impl EvaluatedCalls {
-    fn add(&mut self, ticket: &Ticket) {
-        self.may_add_data |= !ticket.is_move;
-        if !self.clients.iter().any(|client| client.messages.same_channel(&ticket.messages)) {
-            self.clients.push(EvaluatedClient {
-                parted: ticket.parted.clone(),
-                give_way: ticket.final_give_way().cloned(),
-                messages: ticket.messages.clone(),
-            });
-        }
-    }
-
-    fn remove(&mut self, ticket: &Ticket) {
-        self.clients.retain(|client| !client.messages.same_channel(&ticket.messages));
-    }
-
-    fn has_client(&self) -> bool {
-        self.clients.iter().any(|client| !client.parted.is_cancelled() && !client.messages.is_closed())
-    }
-
-    /// Whether there is only one call, a final transaction that must give way.
-    fn must_give_way(&self) -> bool {
-        matches!(self.clients.as_slice(), [EvaluatedClient { give_way: Some(signal), .. }] if signal.is_raised())
-    }
-}
-
 impl<'a> Runner<'a> {
     fn new(context: &'a TaskContext, caller: Caller) -> Runner<'a> {
         Runner {
@@ -446,6 +408,15 @@ impl BatchHost for Runner<'_> {
 
     async fn await_memory(&self, bytes: usize, timeout: Duration) -> bool {
         self.reserve_and_admit(bytes, timeout).await.is_ok()
+    }
+
+    fn try_take_turn(&self) -> bool {
+        self.memory.try_take_turn()
+    }
+
+    async fn await_turn(&self, timeout: Duration) -> bool {
+        self.admission.take();
+        self.memory.await_turn(timeout).await
     }
 
     fn release_memory(&self) {

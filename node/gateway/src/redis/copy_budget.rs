@@ -20,22 +20,29 @@ pub(super) struct CopyBudget {
     free: Arc<Semaphore>,
     /// The permits of the largest reservation. They exclude a second one, but leave room for small ones.
     permits_max: u32,
+    /// The single permit for large writes. A task that waits for it has no reservation.
+    turn: Arc<Semaphore>,
 }
 
 /// The part of the budget that one task holds, until this is dropped.
 pub(super) struct Reservation {
     budget: CopyBudget,
     held: RefCell<Option<OwnedSemaphorePermit>>,
+    turn: RefCell<Option<OwnedSemaphorePermit>>,
 }
 
 impl CopyBudget {
     pub fn new(bytes_max: usize) -> CopyBudget {
         let permits = u32::try_from(bytes_max / BYTES_PER_PERMIT).unwrap_or(u32::MAX);
-        CopyBudget { free: Arc::new(Semaphore::new(permits as usize)), permits_max: permits / 4 * 3 }
+        CopyBudget {
+            free: Arc::new(Semaphore::new(permits as usize)),
+            permits_max: permits / 4 * 3,
+            turn: Arc::new(Semaphore::new(1)),
+        }
     }
 
     pub fn empty_reservation(&self) -> Reservation {
-        Reservation { budget: self.clone(), held: RefCell::new(None) }
+        Reservation { budget: self.clone(), held: RefCell::new(None), turn: RefCell::new(None) }
     }
 
     fn permits_for(&self, bytes: usize) -> u32 {
@@ -66,15 +73,37 @@ impl Reservation {
     /// Releases the reservation, and waits in order of arrival for one of `bytes`. Returns whether it has
     /// succeeded in time.
     pub async fn renew(&self, bytes: usize, within: Duration) -> bool {
-        self.release();
+        self.held.take();
         let acquiring = Arc::clone(&self.budget.free).acquire_many_owned(self.budget.permits_for(bytes));
         let Ok(Ok(permit)) = timeout(within, acquiring).await else { return false };
         self.held.replace(Some(permit));
         true
     }
 
+    /// Takes the turn for large writes. Returns false if another task has it.
+    pub fn try_take_turn(&self) -> bool {
+        let mut turn = self.turn.borrow_mut();
+        if turn.is_none() {
+            *turn = Arc::clone(&self.budget.turn).try_acquire_owned().ok();
+        }
+        turn.is_some()
+    }
+
+    /// Releases the memory, and waits in order of arrival for the turn. Returns whether it has succeeded.
+    pub async fn await_turn(&self, within: Duration) -> bool {
+        self.held.take();
+        if self.try_take_turn() {
+            return true;
+        }
+        let acquiring = Arc::clone(&self.budget.turn).acquire_owned();
+        let Ok(Ok(permit)) = timeout(within, acquiring).await else { return false };
+        self.turn.replace(Some(permit));
+        true
+    }
+
     pub fn release(&self) {
         self.held.take();
+        self.turn.take();
     }
 }
 
@@ -99,6 +128,20 @@ mod tests {
         assert!(!other.renew(2 * MIB, SECOND).await);
         drop(sole);
         assert!(other.try_raise(2 * MIB));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn one_reservation_has_the_turn_until_its_release() {
+        let budget = CopyBudget::new(4 * MIB);
+        let first = budget.empty_reservation();
+        let second = budget.empty_reservation();
+        assert!(first.try_take_turn());
+        assert!(second.try_raise(3 * MIB));
+        assert!(!second.await_turn(SECOND).await);
+        assert!(first.renew(3 * MIB, SECOND).await);
+        assert!(!second.try_take_turn());
+        first.release();
+        assert!(second.await_turn(SECOND).await);
     }
 
     #[tokio::test(start_paused = true)]

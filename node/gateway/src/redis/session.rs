@@ -86,10 +86,10 @@ impl SharedService {
     /// The service of the store's thread.
     pub(crate) fn with_store(self, store: Store) -> RedisService {
         RedisService {
+            limits: SessionLimits::of(store.config()),
             store,
             clients: self.clients,
             scripts: self.scripts,
-            limits: SessionLimits::default(),
             key_locks: self.key_locks,
             batches: self.batches,
             blocked: self.blocked,

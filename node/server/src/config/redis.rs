@@ -13,6 +13,10 @@ use std::time::Duration;
 /// The bounds on the buffers of all connections. The minimum lets one connection reach its own limit.
 const BUFFER_BYTES_MIN: u64 = 96 << 20;
 const BUFFER_BYTES_MAX: u64 = 4 << 30;
+/// A replica needs about this multiple of a draft's size in memory (I-432).
+const MEMORY_PER_DRAFT_BYTE: u64 = 12;
+/// Every node allows the drafts that 0.6.0 does, with room for the error of the gateway's estimate.
+const DRAFT_BYTES_MIN: u64 = 24 << 20;
 /// The bounds on `[redis] max_wait`. Below the minimum, commands would fail on a healthy cluster.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(600);
@@ -48,6 +52,7 @@ pub(super) fn validate(
     };
     let usual = gateway::Config::default();
     let buffer_bytes = (node.memory_bytes / 8).clamp(BUFFER_BYTES_MIN, BUFFER_BYTES_MAX);
+    let draft_bytes = (node.memory_bytes / MEMORY_PER_DRAFT_BYTE).max(DRAFT_BYTES_MIN);
     let mut sentinel =
         sentinel::validate(raw.sentinel_name, raw.advertise.clone(), redis_address, &node.advertise)?;
     if let Some(listen) = sentinel_address {
@@ -80,6 +85,7 @@ pub(super) fn validate(
         tls,
         connections_max: raw.max_connections.map_or(usual.connections_max, |count| count.get()),
         buffer_bytes_max: usize::try_from(buffer_bytes).unwrap_or(usize::MAX),
+        draft_bytes_max: usize::try_from(draft_bytes).unwrap_or(usize::MAX),
         value_bytes_max: node.max_value_bytes,
         // The other half stays free for native clients, and for requests that other nodes forward.
         requests_max: (node.max_inflight / 2).clamp(1, usual.requests_max),

@@ -92,3 +92,14 @@ fn backlog_of_64_mib_is_read_in_a_block_and_moved_by_a_script() {
     await_reply(&mut connection, "ZCARD delayed", "1");
     await_reply(&mut connection, "LLEN notify", &count.to_string());
 }
+
+#[test]
+fn small_node_refuses_a_large_draft_without_effect() {
+    let gateways = Gateways::start_as(Setup { settings: &[("ANSER_LIMITS_MEMORY", "128MiB")], ..PATIENT });
+    let mut connection = gateways.connect(0, LINEARIZABLE);
+    for (command, count) in [("RPUSH", "30"), ("ZADD", "15")] {
+        let reply = connection.call(&["EVAL", FILL, "1", "jobs", command, "1000000", count]);
+        reply.is_error("ERR", "[limits] memory");
+        connection.expect("EXISTS jobs", "0");
+    }
+}

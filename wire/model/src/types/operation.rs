@@ -24,6 +24,7 @@ mod value;
 mod value_codec;
 
 pub use apply::{REPLY_BYTES_MAX, apply, apply_mergeable, apply_over, is_absent_delete};
+pub(crate) use collection::EDITS_BYTES_MAX;
 pub use collection::{
     COLLECTION_BYTES_MAX, COMMAND_BYTES_MAX, Collection, ELEMENT_NAME_BYTES_MAX, ELEMENT_OVERHEAD_BYTES,
     MERGED_BYTES_MAX, READ_BYTES_MAX,
@@ -39,7 +40,7 @@ pub use command::{
 pub use content::{DecodedImage, EditLimits};
 pub use edit::{Edit, Edits};
 pub use environment::Environment;
-pub(crate) use execution::{DRAFT_EXTRA_BYTES, EDITS_BYTES_MAX, execute_over, is_all_or_nothing, is_refused};
+pub(crate) use execution::{DRAFT_EXTRA_BYTES, execute_over, is_all_or_nothing, is_refused};
 pub use execution::{REQUEST_REPLY_BYTES_MAX, count_commands, execute, run_request};
 pub use image::{Image, ImageDigest};
 pub use kind::Kind;

@@ -2,16 +2,24 @@
 //!
 //! Invariant (I-381): a clean-up continues without its client. The library's next call would meet the same
 //! backlog and the same timeout, so its queue would stop for good.
+//!
+//! Invariant (I-433): a gateway runs its batches with very large writes one at a time, since each takes many
+//! times their size in memory.
 
 use super::{BatchAttempt, Waiting};
 use crate::batch::evaluation::{BatchEvaluation, BatchMember};
 use crate::batch::guesses::LARGE_BYTES;
 use crate::batch::host::{BatchHost, CallFailure, CallOutcome};
 use crate::changes::DELETE;
+use std::time::Duration;
 
 /// After each step of a large batch, its calls have this much time left. That ends this long after its start.
 const PROLONGATION_MS: u64 = 4000;
 const PROLONGED_MS_MAX: u64 = 120_000;
+/// A batch that writes more than this needs its gateway's turn.
+const CONCURRENT_BYTES_MAX: usize = 16 << 20;
+/// The longest wait for that turn. It leaves the batch half of its prolonged time.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(PROLONGED_MS_MAX / 2);
 /// A clean-up deletes more keys than this. A call that empties a few collections may be the only one to
 /// return their elements.
 const CLEANUP_KEYS: usize = 128;
@@ -47,6 +55,22 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         for member in self.members.iter_mut().filter(|member| !is_given_up(self.host, self.size, member)) {
             member.call.deadline = member.call.deadline.max(until);
         }
+    }
+
+    /// The held transactions of a block wait for each other, so they take no turn. The buffers of the
+    /// connections limit their total size.
+    pub(super) fn needs_turn(&self) -> bool {
+        self.written_bytes > CONCURRENT_BYTES_MAX && !self.host.holds_commit()
+    }
+
+    /// Waits for the turn, if the last evaluation has needed it. Returns whether the batch may continue.
+    pub(super) async fn await_turn(&mut self) -> bool {
+        if !self.needs_turn() {
+            return true;
+        }
+        let has_turn = self.host.await_turn(TURN_WAIT_MAX).await;
+        self.prolong();
+        has_turn
     }
 
     /// Whether a large batch has lost all its clients. Its remaining locks would only hold up others.

@@ -68,6 +68,8 @@ pub struct Gateway {
     /// The memory that a batch gets without a wait, if that is limited.
     pub free_bytes: Cell<Option<usize>>,
     pub reserved_bytes: Cell<usize>,
+    /// Whether another batch has the turn for large writes.
+    pub is_turn_taken: Cell<bool>,
     /// The lease of each request for a lock, in milliseconds.
     pub leases_ms: RefCell<Vec<u64>>,
     /// The number of the call whose client has left.
@@ -457,6 +459,16 @@ impl BatchHost for Gateway {
         self.advance_wall_clocks(MEMORY_WAIT_MS);
         self.reserved_bytes.set(bytes);
         true
+    }
+
+    fn try_take_turn(&self) -> bool {
+        !self.is_turn_taken.get()
+    }
+
+    async fn await_turn(&self, timeout: Duration) -> bool {
+        self.requests.borrow_mut().push("await turn".to_owned());
+        self.tick.set(self.tick.get().plus_ms(timeout.as_millis() as u64));
+        self.is_turn_taken.replace(false)
     }
 
     fn release_memory(&self) {

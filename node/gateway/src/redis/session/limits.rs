@@ -1,6 +1,7 @@
 //! The limits of blocks and scripts. They are no settings, but tests lower them.
 
 use super::Session;
+use crate::config::Config;
 use anser_model::types::operation::{COMMANDS_MAX, EditLimits};
 use anser_proto::Capability;
 use anser_proto::consensus::limits::{COMMAND_BYTES_MAX, KeyLimits};
@@ -42,6 +43,14 @@ impl Default for SessionLimits {
             shared_run_max: Duration::from_millis(20),
             copied_bytes_max: 64 << 10,
         }
+    }
+}
+
+impl SessionLimits {
+    pub(crate) fn of(config: &Config) -> SessionLimits {
+        let mut limits = SessionLimits::default();
+        limits.workspace.draft_bytes_max = config.draft_bytes_max;
+        limits
     }
 }
 

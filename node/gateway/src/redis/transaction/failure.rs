@@ -98,7 +98,11 @@ pub(super) fn cause_of_reply(error: &ErrorReply) -> Cause {
 
 fn cause_of_refusal(refusal: &Refusal) -> Cause {
     match refusal {
-        Refusal::Rejected(_) | Refusal::Replies | Refusal::Writes | Refusal::Keys(_) => Cause::Limit,
+        Refusal::Rejected(_)
+        | Refusal::Replies
+        | Refusal::Writes
+        | Refusal::Memory { .. }
+        | Refusal::Keys(_) => Cause::Limit,
         Refusal::Request(error) => cause_of_reply(error),
     }
 }

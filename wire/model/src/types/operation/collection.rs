@@ -21,6 +21,9 @@ use serde::{Deserialize, Serialize};
 /// Largest [size](Collection::payload_bytes) that a command may grow a collection to, unless it can be
 /// paged. Every update stores and replicates the whole collection.
 pub const COLLECTION_BYTES_MAX: usize = 1 << 20;
+/// The edits that a command may leave. Only one request or transaction can make so many, since the next waits
+/// for a flush. A register has up to three such layers: its frozen edits, its value and a draft.
+pub(crate) const EDITS_BYTES_MAX: usize = 20 << 20;
 /// Largest collection that may be written as a whole. Merging concurrent updates can exceed
 /// [`COLLECTION_BYTES_MAX`], and a backup of the result must be restorable.
 pub const MERGED_BYTES_MAX: usize = 4 * COLLECTION_BYTES_MAX;

@@ -1,6 +1,6 @@
 //! Executes one command on a plain value, and the commands of a request in order.
 
-use super::collection::{ADDED_BYTES_MAX, element_bytes};
+use super::collection::{ADDED_BYTES_MAX, EDITS_BYTES_MAX, element_bytes};
 use super::edit::Edit;
 use super::paged::{ElementChange, Paged, element_tuple};
 use super::{
@@ -15,10 +15,7 @@ use alloc::vec::Vec;
 /// into one message.
 pub const REQUEST_REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// The edits that a command may leave. Only one request or transaction can make so many, since the next waits
-/// for a flush. A register has up to three such layers: its frozen edits, its value and a draft.
-pub(crate) const EDITS_BYTES_MAX: usize = 20 << 20;
-/// From protocol 7, a transaction's draft may exceed that limit by this much, less the size of the other two
+/// From protocol 7, a draft may exceed [`EDITS_BYTES_MAX`] by this much, less the size of the other two
 /// layers. That fits the largest transaction on a sorted set, where a new member takes two edits.
 pub(crate) const DRAFT_EXTRA_BYTES: usize = 220 << 20;
 /// An upper bound on the size of an element's edits, relative to its own. A new score takes three.

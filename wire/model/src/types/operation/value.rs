@@ -54,6 +54,12 @@ impl Value {
         if let Value::Paged(paged) = self { paged.edits.bytes() } else { self.payload_bytes() }
     }
 
+    /// About the size of the value as a replica's draft, where each member of a sorted set takes two edits.
+    pub fn draft_bytes(&self) -> usize {
+        let is_unpaged_sorted_set = self.kind() == Kind::SortedSet && !self.is_paged();
+        self.stored_bytes() * if is_unpaged_sorted_set { 2 } else { 1 }
+    }
+
     /// The value as a plain get returns it: a string unchanged, and a collection as
     /// [JSON](Collection::to_json).
     pub fn render(&self) -> Bytes {
