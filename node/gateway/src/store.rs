@@ -47,7 +47,7 @@ pub(crate) use persistence::{ClientPresence, PERSISTENCE, Persistence};
 pub use scope::{Scope, WatchLoop, Write};
 pub(crate) use shared::PAGES_MAX;
 pub use shared::SharedStore;
-pub(crate) use slowness::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, slow_attempt_time};
+pub(crate) use slowness::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, may_run_late, slow_attempt_time};
 pub(crate) use transaction::{Locks, PartDelivery};
 pub(crate) use waiting_clients::WaitingClient;
 pub use walk::{Walk, Walked};
@@ -359,10 +359,13 @@ impl Store {
         start_by: Instant,
         persistence: Persistence<'_>,
     ) -> Result<Executed, StoreError> {
-        // A shared request has no client for which it could outwait slow replicas.
+        // A shared request would outwait slow replicas even after its clients have left.
         if let Some(command) = acknowledgements::sharable(&commands)
             && !self.are_writes_slow()
-            && let Some(result) = Box::pin(self.acknowledge(caller, keyspace, &key, command, start_by)).await
+            && let has_client =
+                persistence.presence.is_some_and(|presence| presence() != ClientPresence::Unknown)
+            && let Some(result) =
+                Box::pin(self.acknowledge(caller, keyspace, &key, command, start_by, has_client)).await
         {
             return result;
         }

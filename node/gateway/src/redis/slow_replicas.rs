@@ -2,6 +2,7 @@
 //! `max_wait`. The store itself gives a single request more time.
 //!
 //! Invariant (I-400): only a command without effect is repeated, and only while its client is connected.
+//! Unless that is known to wait, the command must be one that [may run late](crate::store::may_run_late) (I-403).
 
 use super::session::Session;
 use crate::cause::Cause;
@@ -35,13 +36,14 @@ impl SlowReplicaWait {
         session: &Session,
         error: &StoreError,
         keys: &[Key],
+        may_run_late: bool,
     ) -> Option<Instant> {
         let store = session.store();
         let keyspace = session.keyspace().ok()?;
         // A coordinator also says so if it has no time left for another proposer.
         let is_timeout = error.may_stem_from_lock() || *error == StoreError::ReplicasNotReady;
         if !is_timeout
-            || !session.outwaits_slow_replicas()
+            || !session.outwaits_slow_replicas(may_run_late)
             || !keys.iter().take(CHECKED_KEYS_MAX).all(|key| store.reaches_majority(&keyspace, key))
         {
             return None;
@@ -55,13 +57,15 @@ impl SlowReplicaWait {
 }
 
 impl Session {
-    fn outwaits_slow_replicas(&self) -> bool {
-        self.is_known_connected() && self.is_linearizable() && self.store().is_slow_without_overload()
+    fn outwaits_slow_replicas(&self, may_run_late: bool) -> bool {
+        let is_awaited = if may_run_late { self.is_known_connected() } else { self.is_known_waiting() };
+        is_awaited && self.is_linearizable() && self.store().is_slow_without_overload()
     }
 
     /// Keeps the commands behind a success from failing because slow replicas have made it take `time`.
     pub(crate) fn excuse_slow_success(&self, time: Duration) {
-        if time >= SLOW_WRITE_MIN && self.outwaits_slow_replicas() {
+        // They may be of any kind.
+        if time >= SLOW_WRITE_MIN && self.outwaits_slow_replicas(false) {
             self.waits.restart();
         }
     }

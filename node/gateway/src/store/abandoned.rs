@@ -28,7 +28,7 @@ mod write_set;
 pub(crate) use table::GiveWaySignal;
 pub(crate) use write_set::{WriteKind, WriteSet, WriteTarget};
 
-use super::{DELAY_WAIT_MAX, Store, StoreError};
+use super::{ClientPresence, DELAY_WAIT_MAX, Store, StoreError};
 use crate::lock::lock;
 use anser_model::Key;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,14 +96,14 @@ impl Store {
     /// Waits, until `start_by`, for the abandoned writes that precede some writes. `own` is the
     /// [number](Abandonment::number) of their client, if that has left. The caller must hold no lock.
     ///
-    /// While `is_patient` holds, the time for large writes and for slow replicas does not count. Returns the
-    /// new `start_by`.
+    /// While the client is connected, the time for large writes does not count. Nor does that for slow
+    /// replicas, within the limits of I-403. Returns the new `start_by`.
     pub(crate) async fn outwait_abandoned(
         &self,
         writes: &WriteSet,
         own: Option<u64>,
         start_by: Instant,
-        is_patient: impl Fn() -> bool,
+        presence: impl Fn() -> ClientPresence,
     ) -> Result<Instant, StoreError> {
         if !self.has_abandoned_writes() {
             return Ok(start_by);
@@ -114,7 +114,8 @@ impl Store {
         let began = Instant::now();
         let mut postponed = start_by;
         loop {
-            let is_patient = is_patient();
+            let presence = presence();
+            let is_patient = presence != ClientPresence::Unknown;
             // Under one lock, since an entry may become large in between.
             let (large, any) = {
                 let mut table = lock(table);
@@ -136,7 +137,8 @@ impl Store {
             let start_by = if is_patient { postponed } else { start_by };
             let Some(released) = any else { return Ok(start_by) };
             // A library that has timed out resends its write, which must not fail behind the first one.
-            if is_patient && self.is_slow_without_overload() {
+            let may_run_late = presence == ClientPresence::Waiting || writes.only_adds_or_consumes();
+            if is_patient && may_run_late && self.is_slow_without_overload() {
                 let wait = timeout(CLIENT_CHECK_INTERVAL, released.cancelled());
                 let _is_released = self.wait_to_start(began + DELAY_WAIT_MAX, wait).await?;
                 postponed = start_by.max(Instant::now() + self.config().wait_max);

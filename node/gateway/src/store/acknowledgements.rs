@@ -5,7 +5,7 @@
 //!
 //! Invariant: an acknowledgement gets the result that it would get in a request of its own.
 
-use super::{Executed, Keyspace, Persistence, Store, StoreDelivery, StoreError};
+use super::{ClientPresence, Executed, Keyspace, Persistence, Store, StoreDelivery, StoreError};
 use crate::auth::Caller;
 use anser_model::types::operation::{COMMANDS_MAX, Command, GroupCommand, StreamCommand};
 use anser_model::{Key, KeyspaceId};
@@ -32,6 +32,8 @@ struct Acknowledgement {
     caller: Caller,
     command: Command,
     start_by: Instant,
+    /// Whether its client was connected when it joined the queue.
+    has_client: bool,
     /// Dropped if the command has had no effect, and must run alone.
     result: oneshot::Sender<Result<Executed, StoreError>>,
 }
@@ -75,13 +77,19 @@ impl Store {
         key: &Key,
         command: &Command,
         start_by: Instant,
+        has_client: bool,
     ) -> Option<Result<Executed, StoreError>> {
         // The request is authorized with the login of only one of its connections.
         self.check_caller(caller).ok()?;
         let name = (keyspace.id, key.clone(), caller.name().to_owned());
         let (result, receiver) = oneshot::channel();
-        let acknowledgement =
-            Acknowledgement { caller: caller.clone(), command: command.clone(), start_by, result };
+        let acknowledgement = Acknowledgement {
+            caller: caller.clone(),
+            command: command.clone(),
+            start_by,
+            has_client,
+            result,
+        };
         if self.0.acknowledgements.push(name.clone(), acknowledgement) {
             spawn_local(self.clone().drain_acknowledgements(keyspace.clone(), name));
         }
@@ -104,7 +112,10 @@ impl Store {
     async fn send_acknowledgements(self, keyspace: Keyspace, key: Key, batch: Vec<Acknowledgement>) {
         let Some(oldest) = batch.iter().min_by_key(|member| member.start_by) else { return };
         let commands: Vec<_> = batch.iter().map(|member| member.command.clone()).collect();
-        let persistence = Persistence::after(oldest.start_by);
+        // It may be the first request to find the replicas slow.
+        let has_client = batch.iter().any(|member| member.has_client);
+        let presence = || if has_client { ClientPresence::Connected } else { ClientPresence::Unknown };
+        let persistence = Persistence { presence: Some(&presence), ..Persistence::after(oldest.start_by) };
         let delivery =
             StoreDelivery::of(&oldest.caller, &keyspace, &key, &commands, oldest.start_by, persistence);
         let result = self.deliver(delivery, key, commands).await;

@@ -7,7 +7,7 @@
 use super::Store;
 use super::delivery::StoreDelivery;
 use super::persistence::ClientPresence;
-use super::slowness::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, slow_attempt_time};
+use super::slowness::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, may_run_late, slow_attempt_time};
 use anser_proto::Tick;
 use anser_proto::client::ClientRequest;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -127,7 +127,12 @@ impl Doubt {
                 store.record_write_time(time, bytes);
             }
         }
-        if elapsed >= DELAY_WAIT_MAX || delivery.presence() == ClientPresence::Unknown {
+        let may_continue = match delivery.presence() {
+            ClientPresence::Unknown => false,
+            ClientPresence::Connected => execute.request.commands.iter().all(may_run_late),
+            ClientPresence::Waiting => true,
+        };
+        if elapsed >= DELAY_WAIT_MAX || !may_continue {
             return false;
         }
         if is_write && error.maybe_applied {

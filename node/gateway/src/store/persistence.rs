@@ -20,9 +20,9 @@ const OVERTIME_AFTER: Duration = Duration::from_secs(5);
 pub(crate) enum ClientPresence {
     /// It may have left.
     Unknown,
-    /// It is connected, so its request may outwait slow replicas.
+    /// It is connected, so a request that [may run late](super::may_run_late) may outwait slow replicas.
     Connected,
-    /// It certainly has not given up, so its write may also outwait a long lock.
+    /// It certainly has not given up, so any request may outwait those, and a long lock.
     Waiting,
 }
 

@@ -5,11 +5,14 @@
 //! key's replicas is not dead, and its client is known to be connected. One without effect gets none while
 //! others wait for admission. Deliberately absent: a longer first attempt, which would delay the errors of
 //! every outage.
+//!
+//! Invariant (I-403): if its client may give up without closing its connection, a request gets that time only
+//! if it [may run late](may_run_late).
 
 use super::delivery::transfer_time;
-use super::{Keyspace, Store};
+use super::{Keyspace, Store, WriteKind};
 use anser_model::Key;
-use anser_model::types::operation::{Command, TransactionCommand};
+use anser_model::types::operation::{Command, SortedSetCommand, TransactionCommand};
 use anser_proto::drivers::transaction::Part;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -69,6 +72,14 @@ impl Store {
         let reached = replicas().filter(|replica| self.0.exchange.node.reaches(replica.node));
         reached.count() * 2 > replicas().count()
     }
+}
+
+/// Whether a command only reads, or adds or consumes elements. Any other could replace or delete the data of
+/// a later write. The step of a transaction counts by the commands beside it.
+pub(crate) fn may_run_late(command: &Command) -> bool {
+    command.is_read()
+        || WriteKind::of(command) != WriteKind::Other
+        || matches!(command, Command::SortedSet(SortedSetCommand::Add { .. }) | Command::Transaction(_))
 }
 
 /// The time for the next attempt, after one with the `last` time has run out of it.

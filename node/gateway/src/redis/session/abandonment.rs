@@ -135,8 +135,8 @@ impl Session {
         self.store().notice_departures(ends_at).await?;
         let writes = self.barrier_writes.borrow().clone();
         let own = self.abandonment_number();
-        let is_patient = || self.is_known_connected();
-        let mut waiting = pin!(self.store().outwait_abandoned(&writes, own, ends_at, is_patient));
+        let presence = || self.presence();
+        let mut waiting = pin!(self.store().outwait_abandoned(&writes, own, ends_at, presence));
         if let Some(result) = waiting.as_mut().now_or_never() {
             return result.map(drop);
         }
@@ -206,8 +206,8 @@ impl Session {
     async fn outwait_noticed(&self, writes: &WriteSet, start_by: Instant) -> Result<Instant, StoreError> {
         let own = self.abandonment_number();
         // Without its client, a long wait would delay its later commands, and the writes that follow those.
-        let is_patient = || self.is_known_connected();
-        let postponed = self.store().outwait_abandoned(writes, own, start_by, is_patient).await?;
+        let presence = || self.presence();
+        let postponed = self.store().outwait_abandoned(writes, own, start_by, presence).await?;
         // A barrier derives its time from these waits.
         if postponed > start_by {
             self.waits.restart();

@@ -85,7 +85,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         }
         if let Err(Failure::Store(error)) = &submitted
             && deadline.is_awaited()
-            && let Some(start_by) = Box::pin(slow_wait.outwait(session, error, &plan.declared_keys())).await
+            && let Some(start_by) =
+                Box::pin(slow_wait.outwait(session, error, &plan.declared_keys(), may_run_late(plan))).await
         {
             deadline = Deadline::new(session, start_by.max(deadline.start_by()));
             continue;
@@ -252,6 +253,15 @@ fn is_simple(item: &Item) -> bool {
 /// Whether a plan only moves an element between two collections.
 fn moves_element(plan: &Plan<'_>) -> bool {
     matches!(plan.items, [Item::Step(KeyStep::Compound(compound))] if compound.moves_element())
+}
+
+/// Whether every command of a plan [may run late](crate::store::may_run_late).
+fn may_run_late(plan: &Plan<'_>) -> bool {
+    let only_adds_or_consumes = |item| {
+        fixed_commands(item)
+            .is_some_and(|mut all| all.all(|(_, command)| crate::store::may_run_late(command)))
+    };
+    source(plan).is_some() || plan.items.iter().all(|item| !item.may_write() || only_adds_or_consumes(item))
 }
 
 /// The list from which a plan moves an item, if that is all it does.

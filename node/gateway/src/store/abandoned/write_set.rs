@@ -151,6 +151,11 @@ impl WriteSet {
         })
     }
 
+    /// Whether the unfinished writes only add or consume elements.
+    pub(super) fn only_adds_or_consumes(&self) -> bool {
+        !self.is_open && self.unfinished().all(|(_, writes)| writes.kind != WriteKind::Other)
+    }
+
     /// The finished writes count too, since the last key of a large block may have most of its work.
     pub(crate) fn is_large(&self) -> bool {
         self.is_oversized || self.targets.len() > SMALL_KEYS_MAX || self.payload_bytes > SMALL_BYTES_MAX

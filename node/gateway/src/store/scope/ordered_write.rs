@@ -4,7 +4,7 @@
 
 use super::Scope;
 use crate::store::delivery::StoreDelivery;
-use crate::store::{StoreError, WriteSet};
+use crate::store::{ClientPresence, StoreError, WriteSet};
 use anser_model::{Hlc, Key, RequestId};
 use anser_proto::client::{ClientRequest, Outcome};
 use std::cell::Cell;
@@ -27,7 +27,8 @@ impl Scope {
         let start_by = self.start_by();
         // Boxed, so that they do not enlarge the future of every write.
         Box::pin(self.store.notice_departures(start_by)).await?;
-        Box::pin(self.store.outwait_abandoned(&writes, None, start_by, || false)).await.map(drop)
+        let presence = || ClientPresence::Unknown;
+        Box::pin(self.store.outwait_abandoned(&writes, None, start_by, presence)).await.map(drop)
     }
 
     /// Runs a write after the abandoned ones. If it is dropped, later writes wait for it in turn.

@@ -1,6 +1,6 @@
 //! Writes wait for replicas that are slow, as long as their clients do.
 
-use super::{Config, Onset, fake, is_error, popped, request, run, run_with, send};
+use super::{Config, HANDSHAKE, Onset, fake, is_error, popped, request, run, run_with, send};
 use crate::redis::transaction::tests::Client;
 use anser_resp::Frame;
 use std::time::Duration;
@@ -22,6 +22,9 @@ fn writes_outwait_slow_replicas_and_run_once() {
     ];
     for (line, expected, length) in cases {
         run(async |worker, other, _| {
+            if line.starts_with("RENAME") {
+                worker.run(HANDSHAKE).await;
+            }
             slow_down(worker, 5);
             assert_eq!(worker.run(line).await, expected, "{line}");
             assert_eq!(other.run("LLEN jobs").await, Frame::Integer(length), "{line}");
@@ -39,7 +42,7 @@ fn attempts_grow_until_they_suffice() {
 
 #[test]
 fn blocks_outwait_slow_replicas() {
-    for lines in [["RPUSH jobs c", "LLEN jobs"], ["RPUSH jobs c", "INCRBY count 3"]] {
+    for lines in [["RPUSH jobs c", "LLEN jobs"], ["RPUSH jobs c", "SADD queues a b c"]] {
         run(async |worker, _, _| {
             slow_down(worker, 5);
             assert_eq!(worker.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(3); 2]));
@@ -61,6 +64,7 @@ fn write_in_doubt_outwaits_slow_replicas_and_runs_once() {
 #[test]
 fn commands_behind_a_slow_write_still_run() {
     run(async |worker, _, _| {
+        worker.run(HANDSHAKE).await;
         slow_down(worker, 3);
         send(worker, "RPUSH jobs c\r\n").await;
         sleep(Duration::from_millis(100)).await;
@@ -73,6 +77,8 @@ fn commands_behind_a_slow_write_still_run() {
 #[test]
 fn write_follows_a_slow_abandoned_one() {
     run(async |worker, other, _| {
+        worker.run(HANDSHAKE).await;
+        other.run(HANDSHAKE).await;
         slow_down(worker, 6);
         send(worker, "SET key abandoned\r\n").await;
         sleep(Duration::from_secs(3)).await;
@@ -85,9 +91,56 @@ fn write_follows_a_slow_abandoned_one() {
 }
 
 #[test]
+fn write_that_may_have_been_given_up_in_silence_does_not_undo_a_later_one() {
+    let inputs = [
+        "SET key abandoned\r\n",
+        "RENAME jobs key\r\n",
+        "RPUSH jobs c\r\nMULTI\r\nSET key abandoned\r\nEXEC\r\n",
+    ];
+    for input in inputs {
+        run(async |worker, other, _| {
+            slow_down(worker, 12);
+            send(worker, input).await;
+            sleep(Duration::from_secs(6)).await;
+            slow_down(worker, 0);
+            assert_eq!(other.run("SET key later").await, Frame::OK, "{input}");
+            sleep(Duration::from_secs(40)).await;
+            assert_eq!(other.run("GET key").await, Frame::bulk("later"), "{input}");
+        });
+    }
+}
+
+#[test]
+fn only_an_addition_of_a_client_that_may_give_up_in_silence_outwaits_a_slow_abandoned_write() {
+    for (line, succeeds) in [("RPUSH jobs d", true), ("DEL jobs", false)] {
+        run(async |worker, other, _| {
+            slow_down(worker, 7);
+            send(worker, "RPUSH jobs c\r\n").await;
+            sleep(Duration::from_secs(3)).await;
+            worker.stream.shutdown().await.unwrap();
+            sleep(Duration::from_millis(100)).await;
+            slow_down(worker, 0);
+            assert_eq!(other.run(line).await.is_error(), !succeeds, "{line}");
+        });
+    }
+}
+
+#[test]
+fn shared_acknowledgement_outwaits_replicas_that_it_is_the_first_to_find_slow() {
+    run(async |worker, _, _| {
+        worker.run("XADD events 1-1 field value").await;
+        worker.run("XGROUP CREATE events group 0").await;
+        worker.run("XREADGROUP GROUP group consumer STREAMS events >").await;
+        slow_down(worker, 5);
+        assert_eq!(worker.run("XACK events group 1-1").await, Frame::Integer(1));
+    });
+}
+
+#[test]
 fn write_whose_client_has_left_is_not_repeated() {
     for line in ["RPUSH jobs c\r\n", "RENAME jobs old\r\n"] {
         run(async |worker, other, _| {
+            worker.run(HANDSHAKE).await;
             slow_down(worker, 12);
             send(worker, line).await;
             sleep(Duration::from_secs(6)).await;
@@ -102,6 +155,7 @@ fn write_whose_client_has_left_is_not_repeated() {
 fn absent_majority_fails_a_write_at_the_usual_time_although_writes_were_slow() {
     for line in ["RPUSH jobs c", "RENAME jobs old"] {
         run(async |worker, _, _| {
+            worker.run(HANDSHAKE).await;
             slow_down(worker, 3);
             assert_eq!(worker.run("INCR count").await, Frame::Integer(1));
             slow_down(worker, 5);
@@ -117,6 +171,7 @@ fn absent_majority_fails_a_write_at_the_usual_time_although_writes_were_slow() {
 fn slow_write_is_shed_while_others_wait_for_admission() {
     for has_rival in [false, true] {
         run(async |worker, other, _| {
+            worker.run(HANDSHAKE).await;
             slow_down(worker, 5);
             let rival = async {
                 sleep(Duration::from_millis(100)).await;
