@@ -27,6 +27,7 @@ mod persistence;
 mod request;
 mod scope;
 mod shared;
+mod shortage;
 mod slowness;
 #[cfg(test)]
 mod tests;
@@ -457,7 +458,10 @@ impl Store {
         let may_be_kept = delivery.is_write
             && delivery.keyspace.is_linearizable
             && delivery.persistence.is_none_or(|persistence| persistence.may_keep_reply);
-        may_be_kept && (hands_over_data(commands) || commits_block(commands)) && self.may_extend_requests()
+        let is_large = || shortage::is_large_addition(commands, delivery.bytes);
+        may_be_kept
+            && (hands_over_data(commands) || commits_block(commands) || is_large())
+            && self.may_extend_requests()
     }
 
     fn execution(keyspace: &Keyspace, key: &Key, request: Request) -> ClientRequest {

@@ -42,6 +42,8 @@ pub(super) struct NodeWide {
     pub serving_until: AtomicU64,
     /// The tick until which the replicas count as [slow](super::slowness).
     pub slow_until: AtomicU64,
+    /// The tick until which moves count as [short of room](super::shortage).
+    pub short_of_room_until: AtomicU64,
     /// Keyed by the reason and the client's name.
     pub warnings: LogLimiter<(&'static str, String)>,
 }
@@ -74,6 +76,7 @@ impl SharedStore {
             creation: Mutex::new(()),
             serving_until: AtomicU64::new(0),
             slow_until: AtomicU64::new(0),
+            short_of_room_until: AtomicU64::new(0),
             warnings: LogLimiter::default(),
             mailboxes,
             config,

@@ -189,6 +189,9 @@ impl Store {
         }
         result.map_err(|error| {
             let awaits_room = may_await_room && error.cause() == Cause::DiskFull;
+            if awaits_room {
+                self.record_refused_move();
+            }
             let error = if awaits_room { StoreError::NoRoomForMove } else { error };
             PartError { maybe_applied: error.is_unknown(), error }
         })

@@ -93,7 +93,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         }
         if let Err(Failure::Store(error)) = &submitted
             && plan.hold.is_none()
-            && let Some(start_by) = Box::pin(room_wait.outwait(error)).await
+            && let Some(start_by) = Box::pin(room_wait.outwait(error, may_run_late(plan))).await
         {
             deadline = Deadline::new(session, start_by.max(deadline.start_by()));
             continue;

@@ -1,7 +1,7 @@
 //! Lets a move wait until compaction has made room for it on nearly full disks.
 //!
-//! Invariant (I-422): a waiting move holds no lock, and has no effect. It gets no error for lack of space while
-//! its client waits, since workers exit on one.
+//! Invariant (I-422): a waiting move holds no lock, and has no effect. It gets no error for lack of space
+//! while its client waits, since workers exit on one.
 
 use crate::redis::session::Session;
 use crate::store::StoreError;
@@ -24,12 +24,15 @@ impl<'a> RoomWait<'a> {
         RoomWait { session, pauses: 0 }
     }
 
-    /// Pauses if `error` says that a move lacks room. Returns the latest start of another attempt.
-    pub(super) async fn outwait(&mut self, error: &StoreError) -> Option<Instant> {
+    /// Pauses if a lack of room for moves explains `error`. Returns the latest start of another attempt.
+    pub(super) async fn outwait(&mut self, error: &StoreError, may_run_late: bool) -> Option<Instant> {
         let session = self.session;
         let is_awaited = || session.is_known_connected() && !session.must_give_way();
-        // The calls of a refused batch run alone, and then contend for their keys.
-        let is_contended = self.pauses > 0 && *error == StoreError::Locked;
+        // The calls of a refused batch run alone, and then contend for their keys. A call can thus run out
+        // of time before it is refused itself.
+        let is_timeout = error.may_stem_from_lock() || *error == StoreError::ReplicasNotReady;
+        let may_repeat = may_run_late || self.pauses > 0 || session.is_known_waiting();
+        let is_contended = is_timeout && may_repeat && session.store().do_moves_lack_room();
         if !(*error == StoreError::NoRoomForMove || is_contended) || !is_awaited() {
             return None;
         }

@@ -6,9 +6,12 @@ use anser_model::types::operation::{COMMANDS_MAX, Command, TransactionCommand};
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::objection::Objection;
 use anser_resp::Frame;
 use std::cell::Cell;
 use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::sleep;
 
 /// The steps of transactions since the last call.
 fn steps(client: &Client<'_>) -> Vec<TransactionCommand> {
@@ -82,7 +85,7 @@ fn moves_wait_for_room_without_locks_and_others_fail() {
         other.run("RPUSH jobs a b c").await;
         is_full.set(true);
         let operator = async {
-            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
+            sleep(Duration::from_secs(3)).await;
             assert_eq!(other.run("LPOP jobs").await, Frame::bulk("a"));
             assert!(is_error(
                 &other.exec(["HSET new state queued", "LPUSH jobs new"].map(request)).await,
@@ -95,6 +98,50 @@ fn moves_wait_for_room_without_locks_and_others_fail() {
             tokio::join!(mover.run("RPOPLPUSH jobs active"), worker.exec(finish), operator);
         assert_eq!(moved, Frame::bulk("c"));
         assert_eq!(finished, Frame::Array(vec![Frame::bulk("b"), Frame::OK]));
+    });
+}
+
+#[test]
+fn move_outwaits_the_contention_that_the_refusal_of_another_has_caused() {
+    let failure = Rc::new(Cell::new(None::<fn() -> Failure>));
+    let current = failure.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        let stores_data = execute.request.commands.iter().any(Command::stores_data);
+        current.get().filter(|_| stores_data).map(|failure| Fault::Refusal(failure()))
+    };
+    run_with_faults(fault, async |[mut first, mut second, ..], _| {
+        first.run("RPUSH jobs a").await;
+        first.run("RPUSH mails b").await;
+        failure.set(Some(|| Failure::DiskFull));
+        let later = async {
+            sleep(Duration::from_secs(1)).await;
+            failure.set(Some(|| Failure::Overloaded));
+            second.run("RPOPLPUSH mails sending").await
+        };
+        let recovery = async {
+            sleep(Duration::from_secs(15)).await;
+            failure.set(None);
+        };
+        let (job, mail, ()) = tokio::join!(first.run("RPOPLPUSH jobs active"), later, recovery);
+        assert_eq!([job, mail], [Frame::bulk("a"), Frame::bulk("b")]);
+    });
+}
+
+#[test]
+fn large_push_in_doubt_learns_that_full_disks_have_refused_it() {
+    let fault = |execute: &ExecuteRequest| {
+        let request = &execute.request;
+        let failure = match (request.retry, request.keeping()) {
+            (false, _) => Failure::Unknown { acked: 0, needed: 2 },
+            (true, None) => Failure::DiskFull,
+            (true, Some(_)) => Objection::NoRoomForAnyAttempt.into(),
+        };
+        request.adds_data().then_some(Fault::Refusal(failure))
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        let jobs = format!(" {}", "x".repeat(10_000)).repeat(110);
+        let reply = client.run(&format!("RPUSH jobs{jobs}")).await;
+        assert!(is_error(&reply, "OOM"), "{reply:?}");
     });
 }
 
