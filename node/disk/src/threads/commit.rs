@@ -210,7 +210,8 @@ impl Group {
         match request {
             DiskRequest::Append(record) => {
                 if !self.syncs_witness {
-                    self.syncs_witness = witness::is_needed_by_record(store.config.sync_witness, &record.bytes);
+                    self.syncs_witness =
+                        witness::is_needed_by_record(store.config.sync_witness, &record.bytes);
                 }
                 self.record_bytes += record.bytes.len() as u64;
                 self.put(shard_of(origin)?, record.lsn, record.bytes);
