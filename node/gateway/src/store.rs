@@ -21,6 +21,7 @@ pub(crate) mod fake;
 mod first_attempt;
 mod identities;
 mod large_reads;
+mod lock_sightings;
 mod mailbox;
 mod peers;
 mod persistence;

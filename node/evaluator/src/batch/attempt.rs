@@ -215,6 +215,12 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         }
         self.prefetch().await?;
         let mut evaluation = self.evaluate().await?;
+        // A read would wait for a lock without wounding its holder, which may be waiting for this block.
+        if self.host.holds_commit()
+            && let Some(primary) = self.primary(&evaluation).cloned()
+        {
+            return self.transact(primary, Some(evaluation)).await;
+        }
         if evaluation.writes.is_empty()
             && let Some(key) = evaluation.only_key().cloned()
         {
@@ -244,7 +250,7 @@ impl<'a, H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'a, H, W> {
         while self.drop_abandoned_calls() {
             evaluation = self.evaluate().await?;
         }
-        if evaluation.keys.is_empty() || (!self.host.holds_commit() && self.apply(&evaluation).await?) {
+        if evaluation.keys.is_empty() || self.apply(&evaluation).await? {
             return Ok(());
         }
         if self.time_left().is_zero() {

@@ -379,8 +379,10 @@ impl BatchHost for Runner<'_> {
         parts: Vec<Part>,
         timeout: Duration,
     ) -> Vec<Result<Vec<Reply>, PartError<StoreError>>> {
+        // The requests that wait for the keys of a held run may have taken all admission.
+        let is_held = self.hold.as_ref().is_some_and(CommitHold::has_locked);
         // The queue's previous batch may have lost the admission in a failed wait for memory.
-        if let Err(error) = self.admit(Instant::now() + timeout).await {
+        if !is_held && let Err(error) = self.admit(Instant::now() + timeout).await {
             return parts
                 .iter()
                 .map(|_| Err(PartError { error: error.clone(), maybe_applied: false }))

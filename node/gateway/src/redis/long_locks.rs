@@ -3,6 +3,9 @@
 //!
 //! Invariant (I-362): only a command without effect is repeated, and only while its client is known to wait.
 //! It waits with reads, so that a client that gives up meanwhile leaves no pop or other write behind.
+//!
+//! Invariant (I-412): a transaction of a series waits only with requests for locks. A read wounds nobody, so
+//! two series that each hold a key of the other would both wait.
 
 use super::session::Session;
 use crate::store::{DELAY_WAIT_MAX, StoreError};
@@ -10,7 +13,7 @@ use anser_model::Key;
 use anser_model::types::operation::{Command, KeyCommand};
 use futures_util::future::join_all;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Most keys of a command that are searched for a lock.
 const SUSPECTS_MAX: usize = 32;
@@ -32,19 +35,50 @@ impl<'a> LongLockWait<'a> {
     /// After a failure without effect, waits for the end of a long lock on one of the keys. Returns the
     /// latest start of another attempt, if there was such a lock.
     pub(super) async fn outwait(&mut self, keys: &[Key]) -> Option<Instant> {
+        self.wait(find_locked(self.session, keys), await_release).await
+    }
+
+    /// Like [`Self::outwait`], for an attempt that has `started` to run scripts, which may use any key.
+    pub(super) async fn outwait_any(&mut self, keys: &[Key], started: Instant) -> Option<Instant> {
+        let session = self.session;
+        let search = async {
+            let sightings = session.store().sighted_locks(&session.keyspace().ok()?);
+            let sighted = Vec::from_iter(sightings.iter().map(|(key, _)| key.clone()));
+            let (declared, other) = tokio::join!(find_locked(session, keys), find_locked(session, &sighted));
+            // A lock that has just ended may still have used up the time of the attempt.
+            let ended = sightings.into_iter().find_map(|(key, time)| (time >= started).then_some(key));
+            declared.or(other).or(ended)
+        };
+        self.wait(search, await_release).await
+    }
+
+    /// Like [`Self::outwait`], for a transaction of a series. Its next attempt does the waiting.
+    pub(super) async fn outwait_in_series(&mut self, keys: &[Key]) -> Option<Instant> {
+        let pause = async |_: &Session, _: &Key| {
+            sleep(READ_INTERVAL).await;
+            true
+        };
+        self.wait(find_locked(self.session, keys), pause).await
+    }
+
+    async fn wait(
+        &mut self,
+        search: impl Future<Output = Option<Key>>,
+        await_release: impl AsyncFnOnce(&Session, &Key) -> bool,
+    ) -> Option<Instant> {
         let session = self.session;
         if !session.is_known_waiting() {
             return None;
         }
         let detector = session.store().sockets().detector();
         let stall_end = detector.last_end();
-        let key = find_locked(session, keys).await?;
+        let key = search.await?;
         let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + DELAY_WAIT_MAX);
         let is_released = tokio::select! {
             biased;
             () = session.ending.cancelled() => false,
             () = sleep_until(ends_at) => false,
-            is_released = await_release(session, key) => is_released,
+            is_released = await_release(session, &key) => is_released,
         };
         if !is_released || !session.is_known_connected() {
             return None;
@@ -77,12 +111,12 @@ impl Session {
     }
 }
 
-async fn find_locked<'k>(session: &Session, keys: &'k [Key]) -> Option<&'k Key> {
+async fn find_locked(session: &Session, keys: &[Key]) -> Option<Key> {
     let caller = session.caller().ok()?;
     let keyspace = session.keyspace().ok()?;
     let suspects = keys.iter().take(SUSPECTS_MAX);
     let locks = join_all(suspects.map(|key| session.store().has_long_lock(&caller, &keyspace, key))).await;
-    keys.iter().zip(locks).find_map(|(key, is_locked)| is_locked.then_some(key))
+    keys.iter().zip(locks).find_map(|(key, is_locked)| is_locked.then(|| key.clone()))
 }
 
 /// Returns false if the key has failed for another reason. Not peeks alone: only a waiting request ends the

@@ -7,6 +7,7 @@ use super::abandoned::AbandonedWrites;
 use super::bulk_writes::BulkWrites;
 use super::identities::Identities;
 use super::large_reads::LargeReads;
+use super::lock_sightings::LockSightings;
 use super::mailbox::Mailboxes;
 use super::waiting_clients::LateThreads;
 use crate::auth::{Authenticator, Secrets};
@@ -33,6 +34,7 @@ pub(super) struct NodeWide {
     pub admission: RequestPermits,
     pub large_reads: LargeReads,
     pub bulk_writes: BulkWrites,
+    pub lock_sightings: LockSightings,
     pub abandoned: Arc<AbandonedWrites>,
     pub late_threads: LateThreads,
     pub pages: Semaphore,
@@ -70,6 +72,7 @@ impl SharedStore {
             },
             large_reads: LargeReads::new(),
             bulk_writes: BulkWrites::default(),
+            lock_sightings: LockSightings::default(),
             abandoned: Arc::default(),
             late_threads: LateThreads::new(mailboxes.threads()),
             pages: Semaphore::new(PAGES_MAX),

@@ -182,7 +182,11 @@ impl Store {
             ..StoreDelivery::read(caller, keyspace, None)
         };
         let started = is_decisive.then(Instant::now);
+        let peeked = commands.iter().all(Command::is_peek).then(|| key.clone());
         let result = self.deliver(delivery, key, commands).await;
+        if let (Some(key), Ok(executed)) = (peeked, &result) {
+            self.record_peek(keyspace, &key, executed);
+        }
         // The other steps may have waited for locks.
         if let Some(started) = started.filter(|_| result.is_ok()) {
             self.record_write_time(started.elapsed(), bytes);

@@ -82,9 +82,11 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
             self.environment.now_ms = self.host.environment().now_ms;
             evaluation = self.evaluate().await?;
         }
+        // A refused call has not written. Its block must learn that before it commits another transaction.
+        let is_held = self.host.holds_commit() && evaluation.has_written;
         // The primary's writes are sent only now, so its draft never needs to be replaced.
         let mut writes = drafts.remaining(evaluation);
-        if self.host.holds_commit() {
+        if is_held {
             self.hold(&primary, std::mem::take(&mut writes)).await?;
         }
         self.driver.commit(writes);

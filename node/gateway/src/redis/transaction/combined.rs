@@ -76,6 +76,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     // The listing limits the number of its extensions, and the deadline that of the waits. A move waits for
     // room as long as its client does.
     loop {
+        let started = Instant::now();
         let submitted = submit(plan, purpose, &listing.keys, deadline.start_by()).await;
         // Only now is the call measured, so that it costs nothing while the disks have room.
         if purpose == Purpose::Commit && matches!(submitted, Err(Failure::Store(StoreError::DiskFull))) {
@@ -99,7 +100,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
             continue;
         }
         if matches!(&submitted, Err(Failure::Store(error)) if error.may_stem_from_lock())
-            && let Some(start_by) = Box::pin(lock_wait.outwait(&plan.declared_keys())).await
+            && let Some(start_by) = Box::pin(outwait_lock(plan, &mut lock_wait, started)).await
         {
             deadline = Deadline::new(session, start_by.max(deadline.start_by()));
             continue;
@@ -124,6 +125,18 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
         if deadline.is_awaited() {
             session.waits.restart();
         }
+    }
+}
+
+/// Returns the latest start of another attempt, if a long lock explains the failure of the last one.
+async fn outwait_lock(plan: &Plan<'_>, wait: &mut LongLockWait<'_>, started: Instant) -> Option<Instant> {
+    let keys = plan.declared_keys();
+    if plan.hold.is_some() {
+        wait.outwait_in_series(&keys).await
+    } else if plan.may_add_keys && plan.items.iter().any(Item::is_script) {
+        wait.outwait_any(&keys, started).await
+    } else {
+        wait.outwait(&keys).await
     }
 }
 

@@ -1,6 +1,10 @@
 //! Commands wait for the lock of a large transaction, as long as their clients do.
 
+use super::super::eval;
 use super::{HANDSHAKE, Onset, is_error, popped, request, run, send};
+use anser_model::types::operation::{Command, KeyCommand};
+use anser_proto::client::ClientRequest;
+use anser_proto::consensus::limits::KeyLimits;
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -50,6 +54,35 @@ fn blocks_outwait_a_long_lock() {
             assert_eq!(worker.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(3); 2]));
         });
     }
+}
+
+#[test]
+fn script_outwaits_a_long_lock_on_an_undeclared_key() {
+    run(async |worker, _, outage| {
+        // Virtual time would jump to the next timeout whenever a script runs on its thread.
+        tokio::time::resume();
+        worker.run(HANDSHAKE).await;
+        outage.hold_long_lock(5);
+        assert_eq!(worker.call(eval("return redis.call('LLEN', 'jobs')", "0")).await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn series_outwaits_a_long_lock_without_reads() {
+    const KEY_BYTES: usize = 8000;
+    run(async |worker, _, outage| {
+        worker.run(HANDSHAKE).await;
+        outage.hold_long_lock(40);
+        let keys = (0..=KeyLimits::SCRIPT.bytes_max / KEY_BYTES).map(|key| format!("{key:0KEY_BYTES$}"));
+        let lines = keys.flat_map(|key| [format!("DEL {key}"), format!("RPUSH {key} a")]);
+        let reply = worker.exec(lines.map(|line| request(&line))).await;
+        assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)), "{reply:?}");
+        let is_read = |request: &ClientRequest| {
+            let ClientRequest::Execute(execute) = request else { return false };
+            execute.request.commands == [Command::Key(KeyCommand::Observe)]
+        };
+        assert!(!worker.fake.batches.borrow().iter().flatten().any(is_read));
+    });
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::super::threads::{Fault, block, run, run_with_faults, run_with_final_keys};
 use super::super::{Client, Request, eval, is_error, request};
 use super::{PADDING_KEY_BYTES, is_write};
-use anser_model::types::operation::TransactionCommand;
+use anser_model::types::operation::{Command, PieceCommand, TransactionCommand};
 use anser_proto::client::Failure;
 use anser_proto::consensus::limits::KeyLimits;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -72,6 +72,21 @@ fn refusal_of_the_last_transaction_discards_the_first() {
     run_with_faults(fault, async |[mut client, ..], _| {
         client.run("RPUSH first old").await;
         assert!(is_error(&client.exec(replacements()).await, "OOM"));
+        assert_eq!(lengths(&mut client).await, [1, 0].map(Frame::Integer));
+    });
+}
+
+#[test]
+fn limit_in_the_evaluation_of_the_last_transaction_discards_the_first() {
+    let fault = |execute: &ExecuteRequest| {
+        let is_read = execute.request.commands == [Command::Piece(PieceCommand::Image)];
+        assert!(!is_read, "a series waits without wounding");
+        None
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("RPUSH first old").await;
+        let reads = vec![request("LRANGE second 0 -1"); 10];
+        assert!(is_error(&client.exec(replacements().into_iter().chain(reads)).await, "EXECABORT"));
         assert_eq!(lengths(&mut client).await, [1, 0].map(Frame::Integer));
     });
 }
