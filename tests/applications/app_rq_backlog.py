@@ -19,8 +19,6 @@ from backlogs import JOBS, client
 queue = rq.Queue(connection=redis.from_url(harness.url(0)))
 IDS = [f"job-{number}" for number in range(JOBS)]
 LONG_AGO = 1
-# The block that fails them has eight commands for each, and may have 100,000. A worker abandons only one job.
-ABANDONED = IDS[: JOBS // 2]
 
 
 def enqueue() -> None:
@@ -51,16 +49,13 @@ def clean() -> None:
         "expired jobs", lambda: clean_registries(queue), lambda: not client.exists(finished, failed)
     )
 
-    for chunk in backlogs.chunks(ABANDONED):
+    for chunk in backlogs.chunks(IDS):
         with client.pipeline(transaction=False) as pipeline:
             for job in chunk:
                 pipeline.hset(rq.job.Job.key_for(job), "status", "started")
             pipeline.execute()
-    backlogs.fill_sorted_set(queue.started_job_registry.key, (f"{job}:run" for job in ABANDONED), LONG_AGO)
-    count = len(ABANDONED)
-    backlogs.step(
-        "abandoned jobs", lambda: clean_registries(queue), lambda: client.zcard(failed) == count, count
-    )
+    backlogs.fill_sorted_set(queue.started_job_registry.key, (f"{job}:run" for job in IDS), LONG_AGO)
+    backlogs.step("abandoned jobs", lambda: clean_registries(queue), lambda: client.zcard(failed) == JOBS)
 
 
 def check() -> None:

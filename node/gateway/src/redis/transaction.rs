@@ -47,7 +47,7 @@ use crate::cause::Cause;
 use crate::config::Multi;
 use crate::redis::retry_codes::Neighbours;
 use crate::redis::session::pubsub::Audience;
-use crate::redis::session::{Session, SessionLimits, WatchState, Watched, unexpected_reply};
+use crate::redis::session::{Session, WatchState, Watched, unexpected_reply};
 use crate::store::StoreError;
 use anser_model::Key;
 use anser_model::ring::Permission;
@@ -228,11 +228,12 @@ impl MultiBlock {
     }
 
     fn admit(&mut self, session: &Session, action: &Action) -> Result<(), StoreError> {
-        let SessionLimits { queued_max, .. } = session.service.limits;
         let queued_bytes_max = session.queued_bytes_max();
-        if self.actions.len() >= queued_max || self.bytes > queued_bytes_max {
+        if self.bytes > queued_bytes_max {
             let mib = queued_bytes_max >> 20;
-            let why = format!("a transaction has at most {queued_max} commands and {mib} MiB; split it");
+            let may_grow = queued_bytes_max < session.service.limits.queued_bytes_max;
+            let remedy = if may_grow { "split it, or raise [limits] memory" } else { "split it" };
+            let why = format!("the commands of a transaction take at most {mib} MiB; {remedy}");
             return refuse(Cause::Limit, why);
         }
         match action {

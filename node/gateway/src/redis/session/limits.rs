@@ -15,9 +15,7 @@ const QUEUED_BYTES_MIN: usize = 80 << 20;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionLimits {
     pub(crate) workspace: anser_evaluator::WorkspaceLimits,
-    /// The number of commands between `MULTI` and `EXEC`.
-    pub(crate) queued_max: usize,
-    /// Their memory.
+    /// The memory of the commands between `MULTI` and `EXEC`.
     pub(crate) queued_bytes_max: usize,
     /// A block that writes more runs per key, if it may.
     pub(crate) block_bytes_max: usize,
@@ -35,7 +33,6 @@ impl Default for SessionLimits {
     fn default() -> SessionLimits {
         SessionLimits {
             workspace: anser_evaluator::WorkspaceLimits::default(),
-            queued_max: 100_000,
             queued_bytes_max: 192 << 20,
             block_bytes_max: COMMAND_BYTES_MAX,
             final_keys: KeyLimits::USED,

@@ -110,7 +110,6 @@ fn low_limits(is_linearizable: bool, scale: usize, random: &mut Rng) -> Setup {
     };
     let limits = SessionLimits {
         workspace,
-        queued_max: random.usize(7..16),
         queued_bytes_max: random.usize(4000..12_000) + 8 * value_bytes,
         request_commands_max: random.usize(2..8),
         copied_bytes_max: random.usize(1..4) * value_bytes,
