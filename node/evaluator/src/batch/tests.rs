@@ -351,6 +351,7 @@ fn batch_releases_its_locks_before_it_waits_for_memory() {
 #[test]
 fn large_write_waits_for_its_turn() {
     let gateway = Gateway::default();
+    gateway.value_bytes_max.set(Some(usize::MAX / 2));
     gateway.is_turn_taken.set(true);
     gateway.run(&["block INCR a; INCR b"]);
     assert!(gateway.is_turn_taken.get());

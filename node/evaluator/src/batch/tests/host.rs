@@ -70,6 +70,8 @@ pub struct Gateway {
     pub reserved_bytes: Cell<usize>,
     /// Whether another batch has the turn for large writes.
     pub is_turn_taken: Cell<bool>,
+    /// Another size limit of a value.
+    pub value_bytes_max: Cell<Option<usize>>,
     /// The lease of each request for a lock, in milliseconds.
     pub leases_ms: RefCell<Vec<u64>>,
     /// The number of the call whose client has left.
@@ -284,6 +286,7 @@ impl Gateway {
             default_ttl_ms: None,
             value_bytes_max: Some(self.replica_bytes_max.get())
                 .filter(|it| *it > 0)
+                .or(self.value_bytes_max.get())
                 .unwrap_or(VALUE_BYTES_MAX),
             reply_silence_ms: 300_000,
             room: Room::Enough,
@@ -370,7 +373,7 @@ impl BatchHost for Gateway {
             now_ms: NOW_MS + self.clock_ahead_ms.get(),
             default_ttl_ms: None,
             writer: 1,
-            value_bytes_max: VALUE_BYTES_MAX,
+            value_bytes_max: self.value_bytes_max.get().unwrap_or(VALUE_BYTES_MAX),
             can_page: true,
         }
     }
