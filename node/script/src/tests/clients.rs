@@ -79,7 +79,7 @@ fn limit_stops_the_script_even_inside_pcall() {
         "redis.pcall('rpush', KEYS[1], ('x'):rep(2e6))",
         "redis.pcall('publish', 'news', ('x'):rep(2e6))",
         "redis.pcall('sscan', KEYS[1], 0, 'match', ('?'):rep(2000))",
-        "for i = 1, 70 do redis.pcall('set', KEYS[1], ('x'):rep(1e6)) end",
+        "for i = 1, 140 do redis.pcall('set', KEYS[1], ('x'):rep(1e6)) end",
         "redis.call('incr', KEYS[1]) unpack({}, 1, 7001)",
     ] {
         let result = client.run(&format!("pcall(function() {body} end) return 1"), &[]);

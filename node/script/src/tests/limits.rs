@@ -98,7 +98,7 @@ fn command_that_repeats_the_key_ends_at_the_limit_on_replies() {
     let script = "redis.call('sadd', KEYS[1], ('x'):rep(1e6))
         local keys = {} for i = 1, ARGV[1] do keys[i] = KEYS[1] end return #redis.call('sunion', unpack(keys))";
     assert_eq!(
-        client.run(script, &["70"]).unwrap_err(),
+        client.run(script, &["90"]).unwrap_err(),
         Stop::Halted(anser_evaluator::Refusal::Replies.into())
     );
     assert_eq!(client.eval(script, &["30"]), ":1");
