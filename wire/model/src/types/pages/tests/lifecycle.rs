@@ -119,6 +119,8 @@ fn write_that_waited_for_a_slow_flush_keeps_its_result() {
     assert_eq!(store.propose_request(retry.clone()), applied);
 
     store.settle();
+    // A batch with a retry keeps old results, so a new request must evict them.
+    store.propose(vec![push(0..1, 1)]);
     assert_eq!(store.propose_request(retry), Verdict::TooOld { after: issued });
 }
 
