@@ -2,11 +2,13 @@
 //! once space is freed.
 
 use crate::console;
-use crate::redis::{Connection, Gateways, LINEARIZABLE};
+use crate::redis::{Connection, Gateways, LINEARIZABLE, Reply};
 use anser_testkit::commit_log::{FILES, SLED};
+use anser_testkit::ledger::scatter;
 use anser_testkit::{Setup, Signal, TestCluster, TestNode, signal, wait_for};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::fs::{self, File};
+use std::thread;
 use std::time::Duration;
 
 /// Maximum initial free space above the reserve. The test then allocates twice this amount, without writing
@@ -16,6 +18,13 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// This many values of 1 MiB grow the commit log beyond the size that it keeps on a full disk.
 const JUNK_VALUES: usize = 48;
 const RECLAIMED_LOG_BYTES_MAX: u64 = 40 << 20;
+const JOBS: usize = 200;
+const JOB_BYTES: usize = 500_000;
+const JOB_NUMBER_BYTES: usize = 6;
+/// The part of its reserve that a node keeps from compaction.
+const COMPACTION_START_SIXTEENTHS: u64 = 6;
+/// The room of all three nodes for compaction and moves. It is less than three copies of the jobs.
+const SHARED_ROOM_BYTES: u64 = 192 << 20;
 
 /// Disk space that a node's commit log takes, in sled and in files.
 fn log_bytes(node: &TestNode) -> u64 {
@@ -170,4 +179,57 @@ fn moves_to_a_full_disk_are_reported_and_finish_once_it_has_space() {
     wait_for("the replicas have moved", PATIENCE, is_settled);
     assert!(!reports("status"));
     console::check_full_disk(&cluster.nodes[0], "n4", false);
+}
+
+/// Restarts the nodes with a reserve that leaves them this much beyond the space at which compaction stops.
+fn leave_for_compaction(gateways: &Gateways, bytes: u64) {
+    let reserve = (free_bytes() - bytes) / COMPACTION_START_SIXTEENTHS * 16;
+    for (number, node) in gateways.cluster.nodes.iter().enumerate() {
+        let path = node.directory.join("node.toml");
+        let settings = fs::read_to_string(&path).unwrap();
+        fs::write(&path, format!("{settings}\n[limits]\ndisk_reserve = {reserve}\n")).unwrap();
+        node.restart();
+        gateways.wait_serving(number);
+    }
+}
+
+/// Takes jobs by a move and removes them, until the queue is empty. Returns their numbers.
+fn work(mut worker: Connection) -> Vec<String> {
+    worker.stream().set_read_timeout(Some(2 * PATIENCE)).unwrap();
+    let mut finished = Vec::new();
+    loop {
+        let job = match worker.run("LMOVE jobs active RIGHT LEFT") {
+            Reply::Bulk(job) => job,
+            Reply::Nil => return finished,
+            other => panic!("{other}"),
+        };
+        assert_eq!(worker.call(&[b"LREM".as_slice(), b"active", b"-1", &job]), "1");
+        finished.push(String::from_utf8_lossy(&job[..JOB_NUMBER_BYTES]).into_owned());
+    }
+}
+
+#[test]
+#[ignore = "takes minutes, and needs a disk whose free space no other process changes"]
+fn workers_that_move_large_jobs_drain_their_queue_on_full_disks() {
+    let gateways = Gateways::start_as(Setup { alone: true, ..Setup::default() });
+    let mut producer = gateways.connect(0, LINEARIZABLE);
+    let numbers: Vec<String> = (0..JOBS).map(|number| format!("{number:0JOB_NUMBER_BYTES$}")).collect();
+    let mut words = (0..).map(scatter);
+    for number in &numbers {
+        let mut job = number.clone().into_bytes();
+        job.extend(words.by_ref().take(JOB_BYTES / 8).flat_map(u64::to_le_bytes));
+        assert!(matches!(producer.call(&[b"LPUSH".as_slice(), b"jobs", &job]), Reply::Integer(_)));
+    }
+    leave_for_compaction(&gateways, SHARED_ROOM_BYTES);
+    let mut producer = gateways.connect(0, LINEARIZABLE);
+    wait_for("pushes are refused", PATIENCE, || {
+        producer.run("LPUSH probe v").to_string().starts_with("-OOM")
+    });
+
+    let connections = [0, 1, 2, 0].map(|node| gateways.connect(node, LINEARIZABLE));
+    let workers = connections.map(|connection| thread::spawn(|| work(connection)));
+    let mut finished: Vec<String> = workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect();
+    finished.sort();
+    assert_eq!(finished, numbers);
+    producer.expect("EXISTS jobs active", "0");
 }

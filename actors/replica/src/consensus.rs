@@ -357,7 +357,8 @@ impl RegisterStep<'_> {
         } else {
             // Data that is removed from pages stays on the disk.
             let freed_bytes = old.encode().len().saturating_sub(encoded_bytes);
-            space.note_shrinkage(freed_bytes.min(old_bytes - new_bytes) as u64);
+            let removed_bytes = old_bytes - new_bytes;
+            space.note_shrinkage(removed_bytes as u64, freed_bytes.min(removed_bytes) as u64);
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Invariant (I-421): moves leave compaction its share of the reserve. If other data has taken that share,
 //! they add a bounded size, until the disk has regained it.
+//!
+//! Invariant (I-424): moves that leave no data behind never stand still for good, while compaction can run.
 
 use anser_machine::{Now, SpaceLevel};
 use anser_proto::Tick;
@@ -16,12 +18,16 @@ const SPACE_PARTS: u64 = 2;
 /// The range of the *loan*: the space for moves on a disk that other data has filled beyond compaction's
 /// share. Waiting would gain nothing there, and would stop all workers.
 const LOAN_BYTES_MIN: u64 = 64 << 10;
-const LOAN_BYTES_MAX: u64 = 48 << 20;
+const LOAN_BYTES_MAX: u64 = 24 << 20;
 /// The loan on a disk that had that share when the moves began. It only keeps small jobs from waiting.
 const SMALL_LOAN_BYTES: u64 = 1 << 20;
 /// A removal repays at most this much of the loan. Small jobs that are finished cost no more space than pops,
 /// whereas large ones leave garbage.
 const REPAID_BYTES_MAX: u64 = 16 << 10;
+/// Larger growth counts this many times against the loan. Several proposals log it, and a flush copies it.
+const LARGE_GROWTH_COPIES: u64 = 4;
+/// Compaction and the recycling of the log need this long to return the space that they can return.
+const RECOVERY_MS: u64 = 30_000;
 /// The growth that is always accepted as a last resort.
 const LAST_RESORT_BYTES_MIN: u64 = 4 << 20;
 
@@ -60,6 +66,10 @@ pub(crate) struct ShardSpace {
     peak_bytes: u64,
     /// Whether compaction had its share then.
     had_share: bool,
+    /// The net growth of registers since compaction last had its share.
+    held_bytes: u64,
+    /// The first measurement since the last large growth, or the last loan.
+    still_since: Option<Tick>,
     /// The number of shards that share the loan.
     shards: u64,
     /// Whether votes report a shortage, and proposers say when they need the reserve.
@@ -77,6 +87,8 @@ impl ShardSpace {
         borrowed_bytes: 0,
         peak_bytes: 0,
         had_share: true,
+        held_bytes: 0,
+        still_since: None,
         shards: 1,
         is_reported: false,
     };
@@ -90,12 +102,19 @@ impl ShardSpace {
         }
         let lost_bytes = self.peak_bytes.saturating_sub(space.writable_bytes);
         self.borrowed_bytes = self.borrowed_bytes.min(lost_bytes);
-        if space.level == SpaceLevel::Enough {
+        let has_settled = self.still_since.get_or_insert(now.tick).plus_ms(RECOVERY_MS) <= now.tick;
+        // The log and the page tombstones can keep the lost space, so that further waiting gains nothing.
+        let is_renewable = self.had_share || (space.free_bytes > 0 && self.held_bytes <= SMALL_LOAN_BYTES);
+        if space.level == SpaceLevel::Enough || (has_settled && is_renewable) {
             self.borrowed_bytes = 0;
         }
         if self.borrowed_bytes == 0 {
+            self.still_since = None;
             self.peak_bytes = space.writable_bytes;
             self.had_share = space.free_bytes >= COMPACTION_BYTES_MIN;
+        }
+        if space.level == SpaceLevel::Enough || space.free_bytes >= COMPACTION_BYTES_MIN {
+            self.held_bytes = 0;
         }
         self.unmeasured_bytes = 0;
         self.shards = shards.max(1).into();
@@ -160,12 +179,20 @@ impl ShardSpace {
 
     /// Accounts for data that a register has gained.
     pub fn note_growth(&mut self, bytes: u64) {
-        self.borrowed_bytes += bytes;
+        let is_large = bytes > REPAID_BYTES_MAX;
+        self.borrowed_bytes += if is_large { bytes * LARGE_GROWTH_COPIES } else { bytes };
+        self.held_bytes += bytes;
+        // Small growth may continue while large moves wait.
+        if is_large {
+            self.still_since = None;
+        }
     }
 
     /// Accounts for a register that has shrunk, as the destination of a move does once its job is done.
-    pub fn note_shrinkage(&mut self, bytes: u64) {
-        self.borrowed_bytes = self.borrowed_bytes.saturating_sub(bytes.min(REPAID_BYTES_MAX));
+    /// `inline_bytes` is the part of the removed data that was not in pages.
+    pub fn note_shrinkage(&mut self, bytes: u64, inline_bytes: u64) {
+        self.borrowed_bytes = self.borrowed_bytes.saturating_sub(inline_bytes.min(REPAID_BYTES_MAX));
+        self.held_bytes = self.held_bytes.saturating_sub(bytes);
     }
 
     pub fn flush_due_at(&self) -> Option<Tick> {

@@ -130,6 +130,42 @@ fn loan_ends_once_data_has_grown_and_the_disk_has_lost_space() {
 }
 
 #[test]
+fn loan_counts_the_copies_of_large_jobs() {
+    let mut bench = empty();
+    let mut writable_bytes = 114 * MIB;
+    for seq in 1..100 {
+        bench.measure(writable_bytes.saturating_sub(80 * MIB), writable_bytes);
+        if !bench.grows_to(2 * seq, MIB / 2) {
+            break;
+        }
+        bench.space_refusal(accept(&proposal(ballot(2 * seq + 1), delete(2 * seq + 1))));
+        writable_bytes = writable_bytes.saturating_sub(2 * MIB);
+    }
+    assert!((84 * MIB..100 * MIB).contains(&writable_bytes), "{writable_bytes}");
+}
+
+#[test]
+fn standstill_renews_the_loan_unless_results_have_used_it_or_compaction_cannot_run() {
+    // Compaction's room in MiB before and after the move, and whether the job is finished.
+    for (before, after, is_finished, is_renewed) in
+        [(90, 60, false, true), (40, 10, true, true), (40, 10, false, false), (30, 0, true, false)]
+    {
+        let mut bench = empty();
+        bench.measure(before * MIB, (before + 80) * MIB);
+        assert!(bench.grows_to(1, 8 * MIB));
+        if is_finished {
+            bench.space_refusal(accept(&proposal(ballot(2), delete(2))));
+        }
+        let next_bytes = if is_finished { 2 * MIB } else { 10 * MIB };
+        bench.measure(after * MIB, (after + 80) * MIB);
+        assert!(!bench.grows_to(3, next_bytes));
+        bench.pass_ms(30_000);
+        bench.measure(after * MIB, (after + 80) * MIB);
+        assert_eq!(bench.grows_to(4, next_bytes), is_renewed, "{before} {after} {is_finished}");
+    }
+}
+
+#[test]
 fn finished_small_jobs_repay_the_loan() {
     let mut bench = low(0);
     for seq in 1..40 {
