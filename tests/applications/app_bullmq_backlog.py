@@ -18,6 +18,8 @@ QUEUE = "backlog"
 OPTIONS = {"connection": harness.url(0)}
 # The jobs that one script promotes, or removes by age.
 STEP_JOBS = 1000
+# A worker's default.
+STALLED_INTERVAL_MS = 30_000
 HOUR_MS = 3_600_000
 
 
@@ -65,13 +67,13 @@ def promote_due_jobs(queue: bullmq.Queue) -> None:
 def recover_stalled_jobs(queue: bullmq.Queue) -> None:
     client.lpush(key("active"), *client.rpop(key("wait"), JOBS))
 
-    def check_twice() -> None:
-        """The first check only marks the active jobs."""
-        for _ in range(2):
-            client.delete(key("stalled-check"))
-            harness.resolve(queue.backend.moveStalledJobsToWait(1, 1000))
+    def run_check() -> None:
+        """The deletion takes the place of a worker's wait for the end of the interval."""
+        client.delete(key("stalled-check"))
+        harness.resolve(queue.backend.moveStalledJobsToWait(1, STALLED_INTERVAL_MS))
 
-    backlogs.step("stalled jobs", check_twice, lambda: client.llen(key("wait")) == JOBS)
+    backlogs.step("marking of active jobs", run_check, lambda: client.scard(key("stalled")) == JOBS)
+    backlogs.step("stalled jobs", run_check, lambda: client.llen(key("wait")) == JOBS)
 
 
 async def work(_job: bullmq.Job, _token: str) -> None:

@@ -20,10 +20,14 @@ const ELEMENT_BYTES: usize = 16;
 const KEYS_PER_ALLOWANCE: usize = 8192;
 /// The same for the data that its commands have read and written.
 const MOVED_BYTES_PER_ALLOWANCE: usize = 16 << 20;
-/// The same for its writes. A script that moves a backlog between two collections has few keys.
-const WRITES_PER_ALLOWANCE: usize = 8192;
 /// Those earn a run at most this multiple of its time and its instructions.
-const ALLOWANCES_MAX: u32 = 5;
+const ALLOWANCES_MAX: usize = 5;
+/// It gets them once more for each multiple of this many writes. A script that moves a backlog between two
+/// collections has few keys.
+const WRITES_PER_ALLOWANCE: usize = 8192;
+/// Those have a bound of their own. A script that removes each stalled job from a list searches that list
+/// every time, so its time grows faster than its backlog.
+const WRITE_ALLOWANCES_MAX: usize = 16;
 /// It gets them once more for each multiple of this much written data, which is limited itself. A write of
 /// many small elements takes more time than its size earns above.
 const WRITTEN_BYTES_PER_ALLOWANCE: usize = 4 << 20;
@@ -37,7 +41,7 @@ pub struct ScriptLimits {
     pub instructions_max: u64,
     /// The memory of the published messages.
     pub published_bytes_max: usize,
-    /// The CPU time. A run that has many keys, many writes or much data gets a small multiple of it.
+    /// The CPU time. A run that has many keys, many writes or much data gets a multiple of it.
     pub time_max: Duration,
     /// The CPU time after which a run counts as long. Only a few long runs execute at a time.
     pub short_time_max: Duration,
@@ -160,11 +164,11 @@ pub(crate) fn credit(lua: &Lua, work: CommandWork) {
 
 /// Reads earn nothing by their number, so an endless loop of them lasts longer only if it moves much data.
 fn allowances(work: CommandWork) -> u32 {
-    let earned = work.keys / KEYS_PER_ALLOWANCE
-        + work.writes / WRITES_PER_ALLOWANCE
-        + work.moved_bytes / MOVED_BYTES_PER_ALLOWANCE;
-    let for_writes = u32::try_from(work.written_bytes / WRITTEN_BYTES_PER_ALLOWANCE).unwrap_or(u32::MAX);
-    u32::try_from(1 + earned).unwrap_or(u32::MAX).min(ALLOWANCES_MAX).saturating_add(for_writes)
+    let for_size = 1 + work.keys / KEYS_PER_ALLOWANCE + work.moved_bytes / MOVED_BYTES_PER_ALLOWANCE;
+    let for_writes = work.writes / WRITES_PER_ALLOWANCE;
+    let for_written_data = work.written_bytes / WRITTEN_BYTES_PER_ALLOWANCE;
+    let earned = for_size.min(ALLOWANCES_MAX) + for_writes.min(WRITE_ALLOWANCES_MAX) + for_written_data;
+    u32::try_from(earned).unwrap_or(u32::MAX)
 }
 
 /// Accounts for work, and fails if the run must end.
@@ -237,5 +241,7 @@ mod tests {
         let work = CommandWork { keys: 2, moved_bytes: 0, writes: 20_000, written_bytes: 0 };
         assert_eq!(allowances(work), 3);
         assert_eq!(allowances(CommandWork { written_bytes: 64 << 20, ..work }), 19);
+        assert_eq!(allowances(CommandWork { keys: 40_000, writes: 120_000, ..work }), 19);
+        assert_eq!(allowances(CommandWork { writes: 1_000_000, ..work }), 17);
     }
 }

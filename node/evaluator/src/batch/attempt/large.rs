@@ -11,6 +11,9 @@ use crate::batch::evaluation::{BatchEvaluation, BatchMember};
 use crate::batch::guesses::LARGE_BYTES;
 use crate::batch::host::{BatchHost, CallFailure, CallOutcome};
 use crate::changes::DELETE;
+use anser_model::Key;
+use anser_model::types::operation::Image;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// After each step of a large batch, its calls have this much time left. That ends this long after its start.
@@ -20,7 +23,7 @@ const PROLONGED_MS_MAX: u64 = 120_000;
 const CONCURRENT_BYTES_MAX: usize = 16 << 20;
 /// The longest wait for that turn. It leaves the batch half of its prolonged time.
 const TURN_WAIT_MAX: Duration = Duration::from_millis(PROLONGED_MS_MAX / 2);
-/// A clean-up deletes more keys than this. A call that empties a few collections may be the only one to
+/// A clean-up handles more old keys than this. A call that empties a few collections may be the only one to
 /// return their elements.
 const CLEANUP_KEYS: usize = 128;
 
@@ -30,7 +33,7 @@ pub(super) enum BatchSize {
     Small,
     /// It has many keys or much data.
     Large,
-    /// It is large, has a single call, and deletes most of the keys that it changes.
+    /// It is large, has a single call, and most of the keys that it changes are old ones.
     Cleanup,
 }
 
@@ -39,10 +42,22 @@ impl<H: BatchHost, W: Waiting<H::Ticket>> BatchAttempt<'_, H, W> {
         if !self.guesses.is_large() && self.written_bytes <= LARGE_BYTES {
             return BatchSize::Small;
         }
-        let calls = self.members.iter().filter(|member| !member.is_postponed).count();
-        let deleted = evaluation.writes.values().filter(|writes| writes.last() == Some(&DELETE)).count();
-        let is_cleanup = calls == 1 && deleted > CLEANUP_KEYS.max(evaluation.writes.len() / 2);
+        let mut members = self.members.iter().filter(|member| !member.is_postponed);
+        let (Some(member), None) = (members.next(), members.next()) else { return BatchSize::Large };
+        let old_keys = self.count_old_keys(evaluation, &member.call.keys);
+        let is_cleanup = old_keys > CLEANUP_KEYS.max(evaluation.writes.len() / 2);
         if is_cleanup { BatchSize::Cleanup } else { BatchSize::Large }
+    }
+
+    /// The keys that a call deletes, and the existing ones that it changes without having declared them. A
+    /// script finds the latter in a backlog, such as that of stalled jobs. New keys do not count, since each
+    /// resend of a bulk load would add its jobs again.
+    fn count_old_keys(&self, evaluation: &BatchEvaluation, declared: &[Key]) -> usize {
+        let declared = BTreeSet::from_iter(declared);
+        let absent = Image::default().digest();
+        let is_found = |key| !declared.contains(key) && self.guesses.digest(key) != absent;
+        let writes = evaluation.writes.iter();
+        writes.filter(|(key, writes)| writes.last() == Some(&DELETE) || is_found(*key)).count()
     }
 
     /// Gives the calls of a large batch further time, after one of its steps has succeeded. No fixed deadline

@@ -110,6 +110,24 @@ fn cleanup_continues_after_its_client_has_left() {
 }
 
 #[test]
+fn update_of_a_backlog_continues_after_its_client_has_left() {
+    for is_script in [true, false] {
+        let gateway = Gateway::default();
+        gateway.plain(&on_keys("MSET", 2000, " stalled"));
+        gateway.wave_ms.set(200);
+        gateway.abandoned.set(Some(0));
+        let steps = format!("INCR a; {}", on_keys("MSET", 2000, " waiting"));
+        if is_script {
+            gateway.run_declaring("a", &[&steps]);
+        } else {
+            gateway.run(&[&format!("block {steps}")]);
+        }
+        assert_eq!(gateway.outcomes() == [CONFIRMED], is_script);
+        assert_eq!(gateway.plain("GET k0"), Frame::bulk(if is_script { "waiting" } else { "stalled" }));
+    }
+}
+
+#[test]
 fn many_pushes_to_a_paged_list_share_a_request() {
     let gateway = Gateway::default();
     gateway.fill_paged("jobs", 200);
