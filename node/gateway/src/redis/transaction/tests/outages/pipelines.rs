@@ -5,6 +5,12 @@ use super::*;
 use anser_model::types::operation::Command;
 use anser_proto::consensus::register::ExecuteRequest;
 
+fn with_small_replies() -> Setup {
+    let mut setup = Setup::real(true);
+    setup.limits.workspace.reply_bytes_max = SMALL_REPLY_BYTES_MAX;
+    setup
+}
+
 #[test]
 fn trim_does_not_run_after_a_refused_read() {
     for removal in ["LTRIM large 2 -1", "DEL large", "SET large empty", "MSET other x large empty"] {
@@ -49,7 +55,7 @@ fn delete_does_not_run_after_a_refused_script_or_block_that_reads() {
         (format!("EVAL \"{script}\" 1 large"), 0),
         (format!("MULTI\n{}INCR batches\nEXEC", "LRANGE large 0 -1\n".repeat(5)), 7),
     ] {
-        Setup::real(true).run(async |worker| {
+        with_small_replies().run(async |worker| {
             let job = "x".repeat(9 << 20);
             for _ in 0..2 {
                 worker.run(&format!("RPUSH large {job}")).await;
@@ -86,12 +92,16 @@ fn trim_far_behind_a_refused_read_runs_only_in_the_next_pipeline() {
 
 #[test]
 fn trim_does_not_run_while_the_error_of_its_read_waits_behind_another_reply() {
-    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "slow").then_some(Fault::LostReply);
-    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
-        let job = "x".repeat(9 << 20);
-        for _ in 0..2 {
-            worker.run(&format!("RPUSH large {job}")).await;
+    let mut has_refused = false;
+    let fault = move |execute: &ExecuteRequest| {
+        if execute.key.as_bytes() == "slow" {
+            return Some(Fault::LostReply);
         }
+        let is_first_read = execute.request.is_read() && !std::mem::replace(&mut has_refused, true);
+        is_first_read.then_some(Fault::Refusal(Failure::NotAllowed))
+    };
+    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
+        worker.run("RPUSH large a b").await;
         send(&mut worker, "GET slow\nLRANGE large 0 -1\n").await;
         tokio::time::sleep(Duration::from_millis(500)).await;
         send(&mut worker, "LTRIM large 2 -1\n").await;
@@ -283,7 +293,7 @@ fn pause_in_the_middle_of_a_command_does_not_end_the_protection() {
 
 #[test]
 fn script_does_not_delete_an_undeclared_key_after_its_refused_read() {
-    Setup::real(true).run(async |worker| {
+    with_small_replies().run(async |worker| {
         for _ in 0..2 {
             worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
         }
@@ -298,7 +308,7 @@ fn script_does_not_delete_an_undeclared_key_after_its_refused_read() {
 
 #[test]
 fn withheld_script_does_not_prolong_the_protection() {
-    Setup::real(true).run(async |worker| {
+    with_small_replies().run(async |worker| {
         for _ in 0..2 {
             worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
         }
