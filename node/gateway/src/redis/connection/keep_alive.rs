@@ -65,7 +65,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         let now = Instant::now();
         if is_running && now >= due_at {
             self.keep_alive.due_at = Some(now + INTERVAL);
-            self.encode_deferred(1);
+            // A proxy still accepts a few for a client that has left, which would then seem to read (I-334).
+            if !self.socket.is_end_known() {
+                self.encode_deferred(1);
+            }
         } else if !is_running && (now >= due_at || self.closing.is_some()) {
             self.keep_alive.pauses += 1;
             self.encode_deferred(self.keep_alive.deferred);

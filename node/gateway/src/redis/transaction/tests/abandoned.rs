@@ -106,6 +106,20 @@ fn check_order(abandoned: &str, later: &str) {
 }
 
 #[test]
+fn deferred_replies_that_a_proxy_accepts_do_not_end_the_wait_for_an_abandoned_block() {
+    run_stalled(false, async |[mut proxy, mut client, ..], stall| {
+        let block = format!("MULTI\n{}SET order paid\nEXEC\n", "INCR count\n".repeat(5000));
+        stall.abandon(&mut proxy, &block).await;
+        // Three of them are due in this time.
+        sleep(Duration::from_millis(1700)).await;
+        let (reply, ()) = tokio::join!(client.run("SET order cancelled"), stall.end_soon());
+        assert_eq!(reply, Frame::OK);
+        remaining_output(&mut proxy).await;
+        assert_eq!(client.run("GET order").await, Frame::bulk("cancelled"));
+    });
+}
+
+#[test]
 fn abandoned_command_of_any_kind_does_not_undo_a_later_write() {
     for abandoned in [
         BLOCK,
