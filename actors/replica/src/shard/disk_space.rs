@@ -3,7 +3,8 @@
 //! Invariant (I-421): moves leave compaction its share of the reserve. If other data has taken that share,
 //! they add a bounded size, until the disk has regained it.
 //!
-//! Invariant (I-424): moves that leave no data behind never stand still for good, while compaction can run.
+//! Invariant (I-424): moves that leave no data behind never stand still for good, while compaction can run
+//! and each fits the loan.
 
 use anser_machine::{Now, SpaceLevel};
 use anser_proto::Tick;

@@ -5,7 +5,8 @@
 //! It waits with reads, so that a client that gives up meanwhile leaves no pop or other write behind.
 //!
 //! Invariant (I-412): a transaction of a series waits only with requests for locks. A read wounds nobody, so
-//! two series that each hold a key of the other would both wait.
+//! two series that each hold a key of the other would both wait. They still do, until one fails, if both keys
+//! are primaries of their next transactions.
 
 use super::session::Session;
 use crate::store::{DELAY_WAIT_MAX, StoreError};
