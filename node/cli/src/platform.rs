@@ -7,6 +7,16 @@ pub(crate) use portable::*;
 
 #[cfg(target_os = "linux")]
 mod linux {
+    use rustix::time::ClockId;
+
+    /// A clock that no one sets, and that also runs while the machine is suspended.
+    pub(crate) const UPTIME: ClockId = ClockId::Boottime;
+
+    /// The bytes that identify this boot of the machine.
+    pub(crate) fn boot_id() -> Option<Vec<u8>> {
+        std::fs::read("/proc/sys/kernel/random/boot_id").ok()
+    }
+
     /// Transparent huge pages quadruple the memory use of an idle node. Failing to disable them is otherwise
     /// harmless.
     pub(crate) fn disable_huge_pages() {
@@ -24,7 +34,15 @@ mod linux {
 
 #[cfg(any(test, not(target_os = "linux")))]
 mod portable {
+    use rustix::time::ClockId;
     use std::process::Command;
+
+    pub(crate) const UPTIME: ClockId = ClockId::Monotonic;
+
+    /// Other systems have no common way to identify a boot.
+    pub(crate) fn boot_id() -> Option<Vec<u8>> {
+        None
+    }
 
     /// Other systems have no such setting.
     pub(crate) fn disable_huge_pages() {}
@@ -42,6 +60,12 @@ mod tests {
 
     /// Tells the test that it runs as its own child, which ignores SIGHUP.
     const CHILD: &str = "HANGUP_IS_IGNORED";
+
+    #[test]
+    fn fallback_has_an_uptime_but_no_boot() {
+        assert!(rustix::time::clock_gettime(portable::UPTIME).tv_sec > 0);
+        assert_eq!(portable::boot_id(), None);
+    }
 
     #[test]
     fn fallback_agrees_on_an_ignored_hangup() {

@@ -21,6 +21,8 @@ struct Annex {
     gaps: Vec<Gap>,
     /// In the order of the preamble's keyspaces.
     keyspaces: Vec<KeyspaceAnnex>,
+    ring_version: Option<u64>,
+    parts_found: usize,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -42,6 +44,8 @@ pub(super) fn append(progress: &Progress, encoded: Vec<u8>) -> postcard::Result<
         existing: progress.existing.clone(),
         gaps: progress.gaps.clone(),
         keyspaces: keyspaces.collect(),
+        ring_version: progress.ring_version,
+        parts_found: progress.parts_found,
     };
     postcard::to_extend(&(annex, progress.lineage, progress.timeline), encoded)
 }
@@ -67,6 +71,8 @@ pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect>
     progress.omitted = annex.omitted;
     progress.existing = annex.existing;
     progress.gaps = annex.gaps;
+    progress.ring_version = annex.ring_version;
+    progress.parts_found = annex.parts_found;
     for (known, annexed) in progress.keyspaces.iter_mut().zip(annex.keyspaces) {
         known.is_copied = annexed.is_copied;
         known.site_change = annexed.site_change;

@@ -63,8 +63,8 @@ pub(crate) struct RepositoryArgs {
     /// Use a server without conditional puts, where a second writer would overwrite segments
     #[arg(long, conflicts_with_all = ["list", "verify"])]
     single_writer: bool,
-    /// If this generation is the newest, and a wrong clock has dated it in the future, start another at the
-    /// present time
+    /// If this generation is the newest, and the clocks have jumped back, accept their present time and start
+    /// another
     #[arg(long, value_name = "GENERATION", conflicts_with_all = ["list", "verify"])]
     misdated: Option<u64>,
     /// With --follow, serve the times of the newest points to Prometheus, at /metrics

@@ -111,6 +111,7 @@ impl Preamble {
     pub fn next_origin(&self) -> Preamble {
         let mut origin = Preamble::origin(self.cluster_id.clone(), self.part, self.generation + 1);
         origin.progress.lineage = Some(self.as_predecessor());
+        origin.progress.parts_found = self.progress.parts_found;
         origin
     }
 

@@ -50,6 +50,12 @@ pub struct Progress {
     /// The longest gaps between the generation's rounds, oldest first.
     #[serde(skip)]
     pub gaps: Vec<Gap>,
+    /// The cluster's ring version just before the access rules were read. It orders them without a clock.
+    #[serde(skip)]
+    pub ring_version: Option<u64>,
+    /// The most parts that a writer of this one has found at the repository's URL.
+    #[serde(skip)]
+    pub parts_found: usize,
     /// `None` in the first generation, and in one that release 0.6.0 has written to.
     #[serde(skip)]
     pub lineage: Option<Lineage>,

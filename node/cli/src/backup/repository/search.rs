@@ -50,12 +50,8 @@ impl Repository {
         for point in states.flatten().filter_map(last_point) {
             let query = PointQuery { before_ms: Some(point.ended_ms), generation: None };
             let views = survey.views(query).await?;
-            let choice = match choose(&views, query) {
-                Err(NoChoice::Ambiguous { newer, .. }) => {
-                    choose(&views, PointQuery { generation: Some(newer), ..query })
-                }
-                choice => choice,
-            };
+            let generation = choose(&views, query).err().and_then(NoChoice::newer_claimant);
+            let choice = choose(&views, PointQuery { generation, ..query });
             let keyspaces = choice.map(|choice| choice.keyspaces).unwrap_or_default();
             let points = keyspaces.iter().flat_map(|keyspace| [keyspace.round, keyspace.exact]);
             let losses: Vec<Loss> = points.filter(|it| it.intact.is_some()).map(|it| it.loss).collect();

@@ -113,6 +113,8 @@ async fn annex_has_its_golden_bytes() {
     expected.omitted = OmittedKeyspaces::seal(&[(KeyspaceId(34), name.clone())], &[]).await.unwrap();
     expected.existing = vec![KeyspaceId(38)];
     expected.gaps = vec![Gap { from_ms: 35, to_ms: 36 }];
+    expected.ring_version = Some(52);
+    expected.parts_found = 53;
     expected.lineage = Some(Lineage {
         generation: 39,
         last_segment: 40,
@@ -121,8 +123,14 @@ async fn annex_has_its_golden_bytes() {
         access: Some(progress::AccessDate { epoch: 50, time_ms: 51 }),
     });
     let reading = MachineTime { boot: 47, uptime_ms: 48, wall_ms: 49 };
-    expected.timeline =
-        Some(Timeline { epoch: 43, confirmed_ms: 44, steps_ms: 45, longest_step_ms: 46, reading });
+    expected.timeline = Some(Timeline {
+        epoch: 43,
+        confirmed_ms: 44,
+        steps_ms: 45,
+        longest_step_ms: 46,
+        reading,
+        behind_ms: 54,
+    });
     expected.keyspaces[0].is_copied = true;
     expected.keyspaces[0].site_change = Some(SiteChange { from: Some("dc".to_owned()), before_ms: 37 });
     assert_eq!(preamble.progress, expected);

@@ -2,7 +2,10 @@
 //!
 //! Invariant (I-450): an age exceeds the true one only if the wall clock was set ahead at more than
 //! [`STEPS_IGNORED`] changes of the writer's boot within it. Jumps within a boot never count.
+//! Invariant (I-480): a wall clock that has jumped back within a boot counts as behind by that much, until it
+//! jumps ahead again or `--misdated` accepts it.
 
+use crate::clock::CLOCK_ERROR_MS_MAX;
 use serde::{Deserialize, Serialize};
 
 /// An age omits this many steps between two boots, since each may be the jump of a clock.
@@ -12,6 +15,8 @@ const STEP_MS_MAX: u64 = 24 * 3_600_000;
 const STEPS_PER_PERIOD: u64 = 8;
 /// How far the uptime may outrun the wall clock between two readings.
 const ROUNDING_MS: u64 = 1000;
+/// A healthy uptime runs fast by at most this fraction, which steps of the wall clock may correct.
+const DRIFT_DIVISOR: u64 = 10_000;
 
 /// The clocks of a writer's machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +38,8 @@ pub struct Timeline {
     pub steps_ms: u64,
     pub longest_step_ms: u64,
     pub reading: MachineTime,
+    /// How far the wall clock is behind, if its jumps back were faults and not corrections.
+    pub behind_ms: u64,
 }
 
 impl Timeline {
@@ -52,6 +59,10 @@ impl Timeline {
             // The clones of a virtual machine share their boot, but not their uptime.
             let passed_ms = uptime_ms.min(wall_ms.saturating_add(ROUNDING_MS));
             self.confirmed_ms = self.confirmed_ms.saturating_add(passed_ms);
+            let latest_ms = self.reading.wall_ms.saturating_add(self.behind_ms).saturating_add(uptime_ms);
+            let behind_ms = latest_ms.saturating_sub(now.wall_ms);
+            self.behind_ms =
+                if behind_ms > CLOCK_ERROR_MS_MAX + uptime_ms / DRIFT_DIVISOR { behind_ms } else { 0 };
         } else {
             let step_ms = wall_ms.min(STEP_MS_MAX.max(keep_for_ms / STEPS_PER_PERIOD));
             self.steps_ms = self.steps_ms.saturating_add(step_ms);
@@ -98,6 +109,30 @@ mod tests {
             }
             assert_eq!(timeline.age_ms(None) / HOUR_MS, age, "{name}");
             assert_eq!(timeline.age_ms(Some(timeline)), 0, "{name}");
+        }
+    }
+
+    #[test]
+    fn clock_is_behind_from_a_jump_back_until_a_jump_ahead() {
+        let mut now = MachineTime::default();
+        let mut timeline = Timeline::start(now);
+        // The boot of each daily run, the hours by which the wall clock has advanced, and those of the doubt.
+        for (boot, wall, behind) in [(0, 30, 0), (0, 20, 4), (0, 23, 5), (1, 48, 5), (1, 26, 3), (1, 40, 0)] {
+            now.boot = boot;
+            now.uptime_ms += 24 * HOUR_MS;
+            now.wall_ms += wall * HOUR_MS;
+            timeline.advance(now, 0);
+            assert_eq!(timeline.behind_ms, behind * HOUR_MS, "{now:?}");
+        }
+    }
+
+    #[test]
+    fn drift_between_rare_runs_is_no_jump() {
+        for (hours, behind_ms) in [(720, 0), (24, 120_000)] {
+            let mut timeline = Timeline::default();
+            let uptime_ms = hours * HOUR_MS;
+            timeline.advance(MachineTime { boot: 0, uptime_ms, wall_ms: uptime_ms - 120_000 }, 0);
+            assert_eq!(timeline.behind_ms, behind_ms, "{hours} hours");
         }
     }
 }

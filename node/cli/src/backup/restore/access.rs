@@ -19,6 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct SavedRules {
     /// When they were read from the cluster.
     pub time_ms: u64,
+    /// The cluster's ring version at that time. Files and the segments of release 0.6.0 lack it.
+    pub ring_version: Option<u64>,
     /// Whether the repository may have lost newer ones.
     pub may_be_outdated: bool,
     rights: BTreeMap<CertificateName, Rights>,
@@ -48,10 +50,12 @@ impl SavedRules {
     }
 
     /// The newest rules that list any name, or stand in for lost ones. A writer without an operator's
-    /// certificate saves none.
+    /// certificate saves none. Times decide only where ring versions cannot (I-481).
     pub fn newest(all: impl IntoIterator<Item = SavedRules>) -> Option<SavedRules> {
         let telling = all.into_iter().filter(|rules| !rules.rights.is_empty() || rules.may_be_outdated);
-        telling.max_by_key(|rules| rules.time_ms)
+        let telling: Vec<SavedRules> = telling.collect();
+        let has_versions = telling.iter().all(|rules| rules.ring_version.is_some());
+        telling.into_iter().max_by_key(|rules| (rules.ring_version.filter(|_| has_versions), rules.time_ms))
     }
 
     /// Takes the grants of a dropped keyspace from earlier rules. Revoked and unrestricted names stay so.

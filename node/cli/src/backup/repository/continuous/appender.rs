@@ -13,6 +13,7 @@ use crate::backup::repository::{
     KeyspaceProgress, Lineage, Point, PointStart, Preamble, Progress, Repository, SEGMENT_BYTES, SavedAccess,
     SegmentKind, encrypt,
 };
+use crate::bulk::saved::BackupPart;
 use crate::clock::now_ms;
 use crate::failure::{Failure, FailureKind};
 use anser_client::feed::FeedCursor;
@@ -164,6 +165,16 @@ impl Appender {
             lineage.keep_for_ms = Some(keep_for_ms);
             self.has_news = true;
         }
+    }
+
+    /// Records the number of parts at the repository's URL, so that the loss of one shows (I-483).
+    pub async fn count_parts(&mut self) -> Result<(), Failure> {
+        if self.stored.part != BackupPart::ALL {
+            let found = self.repository.list_parts().await?;
+            let others = found.iter().filter(|part| **part != self.stored.part).count();
+            self.progress.parts_found = self.progress.parts_found.max(others + 1);
+        }
+        Ok(())
     }
 
     /// Gives up an unfinished batch or exact point, and stores the complete batches of rounds.

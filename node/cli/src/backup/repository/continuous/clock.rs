@@ -2,26 +2,19 @@
 //!
 //! Invariant (I-385): it yields a time only while this machine's clock and the nodes' agree, and while the
 //! repository is not dated ahead of both. Its times never go back, across all generations.
-//! Invariant (I-451): only `--misdated` with the newest generation sets them back, in a new generation and epoch.
+//! Invariant (I-451): only `--misdated` with the newest generation sets them back, or clears the doubt
+//! about a clock that has jumped back. It starts a generation and an epoch.
 
-use super::generations::Resumption;
 use crate::backup::repository::{MachineTime, Preamble, Timeline};
 use crate::clock::{CLOCK_ERROR_MS_MAX, disagreement, now_ms};
 use crate::failure::{Failure, FailureKind};
-use crate::output;
+use crate::{output, platform};
 use anser_client::Client;
 use indicatif::HumanDuration;
-use rustix::time::{ClockId, clock_gettime};
+use rustix::time::clock_gettime;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-
-const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
-/// A clock that no one sets. On Linux, it also runs while the machine is suspended.
-#[cfg(target_os = "linux")]
-const UPTIME: ClockId = ClockId::Boottime;
-#[cfg(not(target_os = "linux"))]
-const UPTIME: ClockId = ClockId::Monotonic;
 
 /// Reads the clocks of the writer's machine.
 pub(super) type Machine = Rc<dyn Fn() -> MachineTime>;
@@ -39,6 +32,8 @@ pub(super) struct WriterClock {
     generation: Cell<u64>,
     /// As of the last time that was given out.
     timeline: Cell<Timeline>,
+    /// The generation that the last warning of a clock that may be behind has named.
+    warned_generation: Cell<Option<u64>>,
 }
 
 /// The time at which a repository ends.
@@ -68,10 +63,9 @@ struct ClockReadings {
 
 /// The machine of this process. If its boot is unknown, each process counts as another boot.
 pub(super) fn this_machine() -> Machine {
-    let boot_id = std::fs::read(BOOT_ID_PATH);
-    let boot = boot_id.map_or_else(|_| fastrand::u64(..), |id| xxhash_rust::xxh3::xxh3_64(&id));
+    let boot = platform::boot_id().map_or_else(|| fastrand::u64(..), |id| xxhash_rust::xxh3::xxh3_64(&id));
     Rc::new(move || {
-        let uptime = Duration::try_from(clock_gettime(UPTIME)).unwrap_or_default();
+        let uptime = Duration::try_from(clock_gettime(platform::UPTIME)).unwrap_or_default();
         MachineTime { boot, uptime_ms: millis(uptime), wall_ms: now_ms() }
     })
 }
@@ -111,30 +105,34 @@ impl WriterClock {
             newest_ms: Cell::new(end.newest_ms),
             generation: Cell::new(end.generation),
             timeline: Cell::new(end.timeline.unwrap_or(Timeline::start(now))),
+            warned_generation: Cell::new(None),
         }
     }
 
-    /// Applies `--misdated`. It has no effect unless the repository is dated ahead and ends with that
-    /// generation, so a forgotten option cannot accept a later fault.
-    pub fn set_back(&self, misdated: Option<u64>, resumption: &mut Resumption) {
-        let generation = self.generation.get();
-        if misdated != Some(generation) || !self.is_repository_ahead() {
-            return;
+    /// Applies `--misdated`, and returns whether a new generation must start. It has no effect unless the
+    /// repository ends with that generation, so a forgotten option cannot accept a later fault.
+    pub fn accept_present(&self, misdated: Option<u64>) -> bool {
+        let now = (self.machine)();
+        let readings = self.read(now);
+        let generation = readings.generation;
+        if misdated != Some(generation) || disagreement(readings.local_ms, readings.nodes_ms).is_some() {
+            return false;
         }
-        output::note(&format!(
-            "generation {generation} is dated ahead, until {}, so a new one starts at the present time; a \
-             restore of a time that both claim needs --generation",
-            output::utc_ms(self.newest_ms.replace(0))
-        ));
-        let timeline = self.timeline.get();
-        self.timeline.set(Timeline { epoch: timeline.epoch.saturating_add(1), ..timeline });
-        resumption.leave_generations();
-    }
-
-    /// Whether the clocks agree, but are behind the repository.
-    fn is_repository_ahead(&self) -> bool {
-        let readings = self.read((self.machine)());
-        disagreement(readings.local_ms, readings.nodes_ms).is_none() && readings.is_repository_ahead()
+        let mut timeline = self.timeline.get();
+        timeline.advance(now, self.keep_for_ms);
+        if readings.is_repository_ahead() {
+            output::note(&format!(
+                "generation {generation} is dated ahead, until {}, so a new one starts at the present time; a \
+                 restore of a time that both claim needs --generation",
+                output::utc_ms(self.newest_ms.replace(0))
+            ));
+        } else if timeline.behind_ms > 0 {
+            output::note(&format!("the clocks count as right again after generation {generation}"));
+        } else {
+            return false;
+        }
+        self.timeline.set(Timeline { epoch: timeline.epoch.saturating_add(1), behind_ms: 0, ..timeline });
+        true
     }
 
     /// Asks the nodes for their time. If none answers, the last sample stays.
@@ -181,6 +179,14 @@ impl WriterClock {
         }
         timeline.advance(now, self.keep_for_ms);
         self.timeline.set(timeline);
+        let generation = self.generation.get();
+        if timeline.behind_ms > 0 && self.warned_generation.replace(Some(generation)) != Some(generation) {
+            output::note(&format!(
+                "warning: the clocks have jumped back, and may be {} behind, so --before can need --generation; \
+                 correct them or, if they are right, start the writer with --misdated {generation}",
+                HumanDuration(Duration::from_millis(timeline.behind_ms))
+            ));
+        }
     }
 
     fn read(&self, now: MachineTime) -> ClockReadings {

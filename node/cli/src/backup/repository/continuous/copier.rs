@@ -4,7 +4,7 @@
 //! ended. A linearizable keyspace is read from a snapshot, unless the writer saves only a part.
 //! Deliberately absent: resuming a scan that has failed, or that another process began. A copy outlasts a
 //! failed upload.
-//! Invariant (I-452): a slice also ends within a collection, whose next piece is in the keyspace's next batch.
+//! Invariant (I-452): a slice may end within a collection, which the keyspace's next batch continues.
 
 use super::appender::Appender;
 use super::scope::feed_advice;

@@ -111,8 +111,8 @@ impl Expiry {
     /// An expired generation, and the one that replaces it.
     async fn search(&mut self, now: PresentTime) -> Result<Option<(Generation, Generation)>, Failure> {
         // Ages only lengthen the period, so most searches need not look for them.
-        let Some((due, replacement)) = self.search_by(now.wall_ms, None).await? else { return Ok(None) };
-        let found = self.search_by(now.wall_ms, Some(now.timeline)).await?;
+        let Some((due, replacement)) = self.search_by(now, None).await? else { return Ok(None) };
+        let found = self.search_by(now, Some(now.timeline)).await?;
         if found.is_none() && self.postponed.replace(due.number) != Some(due.number) {
             output::note(&format!(
                 "keeping generation {} for now: by the clock, generation {} has replaced it for {}, but the \
@@ -133,10 +133,10 @@ impl Expiry {
     /// Like [`Self::search`]. Without a timeline, it trusts the dates.
     async fn search_by(
         &self,
-        now_ms: u64,
+        now: PresentTime,
         timeline: Option<Timeline>,
     ) -> Result<Option<(Generation, Generation)>, Failure> {
-        let start_ms = now_ms.saturating_sub(self.keep_for_ms());
+        let start_ms = now.wall_ms.saturating_sub(self.keep_for_ms());
         let access = self.repository.find_access(drop).await?;
         let rule = RetentionRule {
             start_ms,
@@ -153,7 +153,9 @@ impl Expiry {
             let state = self.read_state(&generation, rule, timeline).await?;
             // The later generations are younger still, unless a wrong clock has dated this one.
             let is_young = state.last.complete_ms.is_some_and(|time_ms| time_ms > start_ms);
-            let is_last = is_young && state.last_ms <= now_ms.saturating_add(CLOCK_ERROR_MS_MAX);
+            let is_last = is_young
+                && state.last.epoch() == now.timeline.epoch
+                && state.last_ms <= now.wall_ms.saturating_add(CLOCK_ERROR_MS_MAX);
             states.push(state);
             generations.insert(number, generation);
             if let Some(Expired { generation, replacement }) = choose_expired(&states, rule) {

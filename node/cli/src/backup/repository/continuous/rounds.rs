@@ -250,7 +250,8 @@ impl<'a> RoundReader<'a> {
             Err(error) => return Ok(Err(error.into())),
         };
         appender.clock.sample(self.client).await;
-        let ended_ms = appender.clock.next_ms()?;
+        let cut_ms = appender.clock.next_ms()?;
+        let behind_ms = appender.clock.timeline().behind_ms;
         for (index, name) in indexes.iter().copied().zip(&names) {
             let cursor = appender.cursor(index)?.ok_or_else(|| Failure::bug("a round has left no cursor"))?;
             let each = async |change: ExactChange| {
@@ -272,7 +273,9 @@ impl<'a> RoundReader<'a> {
             }
             appender.add(index, SegmentItem::BatchEnd).await?;
         }
-        appender.end_exact(indexes, start, ended_ms).await.map(Ok)
+        // The last segment no longer records a doubt that a correction of the clocks has ended.
+        let corrected_ms = behind_ms.saturating_sub(appender.clock.timeline().behind_ms);
+        appender.end_exact(indexes, start, cut_ms.saturating_add(corrected_ms)).await.map(Ok)
     }
 
     /// Ends the snapshot, if there is one.

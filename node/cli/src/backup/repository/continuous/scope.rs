@@ -37,6 +37,8 @@ pub(super) struct BackupScope {
     pub saved: BTreeMap<KeyspaceId, SavedHistory>,
     /// Why the access rules are left out.
     pub access_omitted: Option<Failure>,
+    /// The access rules are those of this version, or of a later one.
+    pub ring_version: u64,
 }
 
 /// What a new generation inherits of a saved keyspace.
@@ -54,7 +56,8 @@ pub(super) struct SavedHistory {
 impl BackupScope {
     /// The scope with only the keyspaces that have a feed. [`Self::keep_saved`] adds the others.
     pub async fn fetch(command: &RepositoryCommand<'_>, client: &Client) -> Result<BackupScope, Failure> {
-        let mut keyspaces = KeyspaceSpec::all_in(&explain(client, client.newest_ring().await).await?);
+        let ring = explain(client, client.newest_ring().await).await?;
+        let mut keyspaces = KeyspaceSpec::all_in(&ring);
         let existing = keyspaces.iter().map(|known| known.keyspace.id).collect();
         let named = &command.keyspaces;
         keyspaces.retain(|known| named.is_empty() || named.contains(&known.keyspace.name));
@@ -91,6 +94,7 @@ impl BackupScope {
             absent,
             saved: BTreeMap::new(),
             access_omitted,
+            ring_version: ring.step(),
         })
     }
 

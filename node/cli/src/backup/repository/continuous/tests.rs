@@ -48,6 +48,7 @@ fn scope() -> BackupScope {
         absent: Vec::new(),
         saved: BTreeMap::new(),
         access_omitted: None,
+        ring_version: 1,
     }
 }
 

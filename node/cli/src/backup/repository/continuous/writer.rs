@@ -69,7 +69,9 @@ impl<'a> RepositoryWriter<'a> {
             WriterClock::new(this_machine(), client.cluster_time_ms(), resumption.time, args.keep_for);
         let clock = Rc::new(clock);
         clock.sample(client).await;
-        clock.set_back(args.misdated, &mut resumption);
+        if clock.accept_present(args.misdated) {
+            resumption.leave_generations();
+        }
         let now = clock.present()?;
         let Resumption { mut current, mut next, .. } = resumption;
         scope.kind = resumption.scope;
@@ -93,8 +95,9 @@ impl<'a> RepositoryWriter<'a> {
         }
         let mut current = Appender::new(&repository, &args.recipient, &clock, current, &scope);
         let mut next = next.map(|next| Appender::new(&repository, &args.recipient, &clock, next, &scope));
-        if encrypts {
-            for appender in std::iter::once(&mut current).chain(&mut next) {
+        for appender in std::iter::once(&mut current).chain(&mut next) {
+            appender.count_parts().await?;
+            if encrypts {
                 find_clear_text(&repository, appender).await?;
             }
         }
@@ -243,6 +246,9 @@ impl<'a> RepositoryWriter<'a> {
         }
         self.points.copier.select(self.next.as_ref().unwrap_or(&self.current).stored.generation);
         if lists {
+            for appender in std::iter::once(&mut self.current).chain(&mut self.next) {
+                appender.count_parts().await?;
+            }
             self.listed_at = Instant::now();
             // A grant may have been added.
             self.points.scope.denied.clear();

@@ -2,6 +2,7 @@
 //!
 //! Invariant (I-390): no chosen point ended after the requested time, and a time that two generations claim
 //! is refused. Invariant (I-391): a choice says so if damage withholds a later point.
+//! Invariant (I-480): a point is refused if a clock that may have been behind could put it after that time.
 
 use crate::backup::repository::{Lineage, Point, Progress, SegmentKind};
 use anser_model::KeyspaceId;
@@ -133,6 +134,22 @@ pub enum NoChoice {
         older: u64,
         newer: u64,
     },
+    /// The point is later than the requested time if its writer's clock was this far behind.
+    Doubtful {
+        generation: u64,
+        behind_ms: u64,
+    },
+}
+
+impl NoChoice {
+    /// If the user must choose a clock, the generation that trusts the later one.
+    pub fn newer_claimant(self) -> Option<u64> {
+        match self {
+            NoChoice::Ambiguous { newer, .. } => Some(newer),
+            NoChoice::Doubtful { generation, .. } => Some(generation),
+            NoChoice::NoPoint | NoChoice::Damaged(_) => None,
+        }
+    }
 }
 
 type Candidate<'a> = (&'a GenerationView, Point);
@@ -144,7 +161,7 @@ pub fn choose(views: &[GenerationView], query: PointQuery) -> Result<Choice, NoC
     let before_ms = query.before_ms.unwrap_or(u64::MAX);
     let may_lead = |view: &GenerationView| query.generation.is_none_or(|number| view.number == number);
     let last_of = |view: &GenerationView| last_point(view.saved.as_ref().filter(|_| may_lead(view))?);
-    let Some((leading, _)) = latest(views, last_of, |point| point.ended_ms) else {
+    let Some((leading, last)) = latest(views, last_of, |point| point.ended_ms) else {
         return Err(hiding(views, 0, before_ms, |view| view.hides_points)
             .map_or(NoChoice::NoPoint, NoChoice::Damaged));
     };
@@ -152,6 +169,10 @@ pub fn choose(views: &[GenerationView], query: PointQuery) -> Result<Choice, NoC
         // Earlier generations supply only points that were written before the leading one's.
         let mut later = views.iter().filter(|view| view.number >= leading.number);
         later.try_for_each(|view| check_dates(views, view))?;
+        let behind_ms = leading.saved.as_ref().and_then(|it| it.timeline).map_or(0, |it| it.behind_ms);
+        if last.ended_ms.saturating_add(behind_ms) > before_ms {
+            return Err(NoChoice::Doubtful { generation: leading.number, behind_ms });
+        }
     }
     let listed = leading.saved.iter().flat_map(|progress| &progress.keyspaces);
     let keyspaces = listed.map(|known| KeyspaceChoice {

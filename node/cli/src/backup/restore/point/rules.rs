@@ -2,6 +2,8 @@
 //!
 //! They are the newest intact ones, so that an earlier point does not readmit a revoked name. Only a keyspace
 //! that has been dropped since takes its grants from the point.
+//!
+//! Invariant (I-482): a damaged segment counts as a loss of rules, unless an intact one has its ring version.
 
 use super::segments::header_of;
 use crate::backup::repository::search::AccessLoss;
@@ -34,8 +36,6 @@ pub enum RulesUse {
 
 /// A sign that newer rules than the restored ones were saved.
 pub(super) struct DamagedRules {
-    /// When the hidden rules were saved; `u64::MAX` if the damage hides that too.
-    pub time_ms: u64,
     /// False if a healthy repository can look the same.
     pub is_proven: bool,
     cause: String,
@@ -44,17 +44,15 @@ pub(super) struct DamagedRules {
 impl From<AccessLoss> for DamagedRules {
     fn from(loss: AccessLoss) -> DamagedRules {
         match loss {
-            AccessLoss::Damaged(damage) => {
-                DamagedRules { time_ms: u64::MAX, is_proven: true, cause: damage.to_string() }
-            }
+            AccessLoss::Damaged(damage) => DamagedRules { is_proven: true, cause: damage.to_string() },
             AccessLoss::Recorded { time_ms } => {
                 let time = output::utc_ms(time_ms);
                 let cause = format!("the segment with the grants and revocations of {time} is lost");
-                DamagedRules { time_ms, is_proven: true, cause }
+                DamagedRules { is_proven: true, cause }
             }
             AccessLoss::Unrecorded { generation } => {
                 let cause = format!("generation {generation} is missing, perhaps because of --keep-for");
-                DamagedRules { time_ms: u64::MAX, is_proven: false, cause }
+                DamagedRules { is_proven: false, cause }
             }
         }
     }
@@ -89,8 +87,19 @@ impl SegmentRules {
             damaged.push(DamagedRules { is_proven: rules.is_proven && has_saved_rules, ..rules });
         }
         let Some((generation, access)) = found else { return Ok(None) };
-        let on_damage = |rules: DamagedRules| damaged.push(DamagedRules { time_ms: access.time_ms, ..rules });
-        SegmentRules::at(repository, &generation, access.segment, identities, on_damage).await
+        let mut newer = Vec::new();
+        let on_damage = |rules| newer.push(rules);
+        let intact = SegmentRules::at(repository, &generation, access.segment, identities, on_damage).await?;
+        // Any change of the rules raises the ring version, which the preamble of a damaged body still shows.
+        if !newer.is_empty()
+            && let Some(version) = intact.as_ref().and_then(|intact| intact.rules.ring_version)
+            && let Ok(preamble) = repository.preamble(&generation, access.segment).await
+            && preamble.progress.ring_version == Some(version)
+        {
+            newer.clear();
+        }
+        damaged.append(&mut newer);
+        Ok(intact)
     }
 
     /// The last intact rules of a generation, up to the segment `last`.
@@ -107,7 +116,8 @@ impl SegmentRules {
                 Ok(segment) => match segment.preamble.progress.access {
                     Some(access) if access.segment == number => {
                         let header = header_of(&segment, identities).await?;
-                        let rules = SavedRules::of_segment(&header, access.time_ms);
+                        let mut rules = SavedRules::of_segment(&header, access.time_ms);
+                        rules.ring_version = segment.preamble.progress.ring_version;
                         let names = header.keyspaces.into_iter().map(|saved| saved.name).collect();
                         return Ok(Some(SegmentRules { rules, names, progress: segment.preamble.progress }));
                     }

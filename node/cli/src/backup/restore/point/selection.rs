@@ -1,8 +1,8 @@
 //! Selects the points of all parts, verifies them, and chooses again around the damage that it finds.
 //!
-//! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, or the access
-//! rules of that time are lost, the restore ends with a failure. A time is advised only after the choice has
-//! been tried with it.
+//! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, or the newest
+//! access rules are lost, the restore ends with a failure. A time is advised only after the choice has been
+//! tried with it.
 
 use super::part::{PartSelection, SelectedKeyspace, SelectionOptions};
 use super::rules::{DamagedRules, RulesUse};
@@ -24,7 +24,7 @@ pub struct PointSelection {
     parts: Vec<PartSelection>,
     /// The newest access rules of any part.
     rules: SavedRules,
-    /// Describes the damage to newer rules, if they were saved by the requested time.
+    /// Describes the proven loss of newer rules.
     lost_rules: Option<String>,
 }
 
@@ -38,7 +38,9 @@ impl PointSelection {
             PointSelection { options, parts: Vec::new(), rules: SavedRules::default(), lost_rules: None };
         for repository in repositories {
             let mut part = PartSelection::open(repository, &selection.options).await?;
-            if let Err(reason @ NoChoice::Ambiguous { .. }) = part.choice {
+            if let Err(reason) = part.choice
+                && reason.newer_claimant().is_some()
+            {
                 return Err(in_part(&part, Failure::usage(refusal(&part, reason, &selection.options)?)));
             }
             warnings::of_omitted(&mut part, &selection.options).await;
@@ -66,18 +68,13 @@ impl PointSelection {
                 }
             }
         }
-        // Another part may have newer rules than the damaged ones.
         let intact_ms = of_parts.iter().map(|rules| rules.time_ms).max().unwrap_or(0);
-        damaged.retain(|rules| rules.time_ms >= intact_ms);
         self.rules = SavedRules::newest(of_parts).unwrap_or_default();
         self.rules.may_be_outdated = has_failed || !damaged.is_empty();
         if !restores {
             return Ok(());
         }
-        // Rules of a later time only cause a warning, so that a time before the damage can be restored.
-        let requested_ms = self.options.query.before_ms.unwrap_or(u64::MAX);
-        let lost = damaged.iter().find(|rules| rules.is_proven && rules.time_ms <= requested_ms);
-        self.lost_rules = lost.map(DamagedRules::statement);
+        self.lost_rules = damaged.iter().find(|rules| rules.is_proven).map(DamagedRules::statement);
         if damaged.is_empty() {
             warnings::of_old_rules(&self.parts, intact_ms).iter().for_each(|line| output::note(line));
         }
@@ -186,17 +183,24 @@ impl PointSelection {
             return Ok(None);
         }
         if let Some(options) = self.intact_time().await? {
-            statements.push(format!("the newest intact state is restored by {options}"));
+            let access = if self.lost_rules.is_some() { " --no-access" } else { "" };
+            statements.push(format!("the newest intact state is restored by {options}{access}"));
         }
         Ok(Some(Failure::usage(statements.join("; "))))
     }
 
+    /// Writers may use a URL each, so a part is lost only if another's writer has found it here (I-483).
     fn missing_parts(&self) -> Option<String> {
+        let states = self.parts.iter().filter_map(PartSelection::leading);
+        let found = states.map(|(_, progress)| progress.parts_found).max()?;
+        if found <= self.parts.len() {
+            return None;
+        }
         let count = self.parts.first().filter(|_| self.options.needs_all_parts)?.part().count;
         let first = (1..=count).find(|number| self.parts.iter().all(|part| part.part().number != *number))?;
         Some(format!(
-            "the repository has only {} of {count} parts, so the keys of part {first}/{count} are not restored; if \
-             the other parts are stored elsewhere, name these with --part",
+            "the repository has had {found} parts, but now has only {}, so the keys of part {first}/{count} are not \
+             restored; if it has been moved, name the remaining parts with --part",
             self.parts.len()
         ))
     }
@@ -234,7 +238,7 @@ impl PointSelection {
         let mut keyspaces = Vec::new();
         for part in &mut self.parts {
             let mut tried = part.try_query(query, &self.options).await?;
-            if let Err(NoChoice::Ambiguous { newer, .. }) = tried
+            if let Some(newer) = tried.as_ref().err().and_then(|reason| reason.newer_claimant())
                 && has_one_part
             {
                 query.generation = Some(newer);
@@ -308,6 +312,12 @@ fn refusal(part: &PartSelection, reason: NoChoice, options: &SelectionOptions) -
             "generations {older} and {newer} both claim that time, since a writer's clock was wrong; pass \
              --generation {older} if the clock was behind when generation {newer} began, or --generation \
              {newer} if it had been ahead until then; {listing}"
+        ),
+        (NoChoice::Doubtful { generation, behind_ms }, _) => format!(
+            "the writer's clock had jumped back by {} seconds, so the point may be from after that time; pass \
+             --generation {generation} if the jump corrected the clock; if it was a fault, also subtract it from \
+             --before; {listing}",
+            behind_ms.div_ceil(1000)
         ),
     })
 }

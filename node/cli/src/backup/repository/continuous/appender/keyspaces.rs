@@ -34,6 +34,7 @@ impl Appender {
         self.header.clone_from(&scope.header);
         self.saved.clone_from(&scope.saved);
         self.progress.scope = scope.kind;
+        self.progress.ring_version = Some(scope.ring_version);
         self.progress.existing.clone_from(&scope.existing);
         let earlier = mem::take(&mut self.progress.keyspaces);
         for &id in &scope.ids {

@@ -51,6 +51,8 @@ struct History {
     postponements: usize,
     /// The generation of the last segment.
     last_written: u64,
+    /// The boot of the last point.
+    last_boot: u64,
 }
 
 /// The run was refused or killed.
@@ -77,6 +79,7 @@ impl History {
             misdated: None,
             postponements: 0,
             last_written: 0,
+            last_boot: 0,
         }
     }
 
@@ -103,7 +106,12 @@ impl History {
         {
             self.misdated = refusal.line.rsplit(' ').next().unwrap().parse().ok();
         }
-        clock.set_back(self.misdated, &mut resumption);
+        if self.world.get().ahead_ms == 0 && clock.timeline().behind_ms > 0 && self.rng.bool() {
+            self.misdated = self.repository.generations().await.unwrap().last().copied();
+        }
+        if clock.accept_present(self.misdated) {
+            resumption.leave_generations();
+        }
         let now = clock.present().map_err(|_| Ended)?;
         let open = |stored| Appender::new(&self.repository, &[], &clock, stored, &scope());
         let mut current = open(resumption.current);
@@ -159,6 +167,7 @@ impl History {
     fn record(&mut self, appender: &Appender) {
         let stored = &appender.stored;
         self.last_written = stored.generation;
+        self.last_boot = self.world.get().booted_ms;
         let ended_ms = self.true_ms();
         self.ledger.push(TruePoint {
             generation: stored.generation,
@@ -203,12 +212,13 @@ impl History {
 
     /// Returns whether the time was ambiguous.
     async fn check_restore(&mut self, case: &str) -> bool {
-        let before_ms = self.rng.u64(START_MS..=self.true_ms());
+        let earliest_ms = if self.rng.bool() { START_MS } else { self.true_ms() - 60_000 };
+        let before_ms = self.rng.u64(earliest_ms..=self.true_ms());
         let restored = self.restore(Some(before_ms)).await;
         for point in restored.iter().flatten() {
             assert!(point.ended_ms <= before_ms, "{case}: {point:?} for {before_ms}");
         }
-        matches!(restored, Err(NoChoice::Ambiguous { .. }))
+        restored.err().and_then(NoChoice::newer_claimant).is_some()
     }
 }
 
@@ -226,14 +236,19 @@ async fn shared_clock_neither_deletes_nor_misdates_history() {
             let pause_ms = rng.u64(1..4 * HOUR_MS);
             let reboots = boots < STEPS_IGNORED && rng.u8(..5) == 0;
             let error_ms = history.world.get().ahead_ms;
-            // A clock that falls behind shows only if it is behind the newest segment.
             let ahead_ms = match rng.u8(..8) {
                 0 => error_ms.max(0) + rng.i64(1..20) * HOUR_MS.cast_signed(),
                 1 => error_ms.max(0) + YEAR_MS.cast_signed(),
                 2 => -YEAR_MS.cast_signed(),
                 3 | 4 => error_ms,
+                5 => -rng.i64(2..60) * 60_000,
                 _ => 0,
             };
+            // After a reboot, only a clock that is behind the newest segment shows.
+            let is_hidden = reboots || history.last_boot != history.world.get().booted_ms;
+            let is_accepted = history.misdated >= Some(history.last_written);
+            let is_slow = (-HOUR_MS.cast_signed()..0).contains(&ahead_ms);
+            let ahead_ms = if is_slow && (is_hidden || is_accepted) { 0 } else { ahead_ms };
             history.segments_until_kill = if rng.u8(..3) == 0 { rng.usize(..6) } else { usize::MAX };
             boots += u64::from(reboots);
             history.change(|world| {
@@ -264,7 +279,8 @@ async fn shared_clock_neither_deletes_nor_misdates_history() {
         let oldest = history.repository.generations().await.unwrap()[0];
         let last = history.last_by(SegmentKind::Round, faults_end_ms).unwrap();
         assert!(oldest > last.generation, "seed {seed}: generation {oldest} stays");
-        history.restore(Some(history.true_ms() - KEEP_FOR_MS)).await.unwrap();
+        let restored = history.restore(Some(history.true_ms() - KEEP_FOR_MS)).await;
+        assert!(matches!(restored, Ok(_) | Err(NoChoice::Doubtful { .. })), "seed {seed}: {restored:?}");
     }
     assert!(ambiguities > 0 && postponements > 0);
 }
@@ -281,4 +297,21 @@ async fn job_that_boots_for_each_run_expires_history_later() {
         });
     }
     assert_eq!(history.repository.generations().await.unwrap()[0], 4);
+}
+
+#[tokio::test]
+async fn misdated_accepts_one_jump_back() {
+    let mut history = History::new(0);
+    history.run().await.ok().unwrap();
+    // The option, the hours by which the clock is behind, and whether the new point is doubted.
+    for (misdated, hours, is_doubted) in [(None, 1, true), (Some(1), 1, false), (Some(1), 2, true)] {
+        history.misdated = misdated;
+        history.change(|world| {
+            world.true_ms += 2 * HOUR_MS;
+            world.ahead_ms = -hours * HOUR_MS.cast_signed();
+        });
+        history.run().await.ok().unwrap();
+        let restored = history.restore(Some(history.world.get().machine().wall_ms + 1000)).await;
+        assert_eq!(matches!(restored, Err(NoChoice::Doubtful { .. })), is_doubted, "{restored:?}");
+    }
 }

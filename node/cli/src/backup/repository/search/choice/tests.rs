@@ -1,7 +1,7 @@
 //! The choice of a point, as a table. Times are in seconds.
 
 use super::*;
-use crate::backup::repository::KeyspaceProgress;
+use crate::backup::repository::{KeyspaceProgress, Timeline};
 
 const ID: KeyspaceId = KeyspaceId(1);
 
@@ -140,5 +140,19 @@ fn time_that_two_generations_claim_needs_a_choice() {
         ("ahead, newest", &newest_ahead, None, None, "2 at 70, Nothing"),
     ] {
         assert_eq!(chosen(views, before_s, generation), expected, "{case}");
+    }
+}
+
+#[test]
+fn point_of_a_clock_that_jumped_back_needs_a_choice_within_the_jump() {
+    let mut views = [old()];
+    views[0].saved.as_mut().unwrap().timeline = Some(Timeline { behind_ms: 90_000, ..Timeline::default() });
+    for (before_s, generation, expected) in [
+        (Some(139), None, "Doubtful { generation: 1, behind_ms: 90000 }"),
+        (Some(139), Some(1), "1 at 50, Nothing"),
+        (Some(140), None, "1 at 50, Nothing"),
+        (None, None, "1 at 50, Nothing"),
+    ] {
+        assert_eq!(chosen(&views, before_s, generation), expected, "{before_s:?}");
     }
 }

@@ -53,12 +53,45 @@ async fn lost_rules_fail_a_restore_of_intact_keys() {
 }
 
 #[tokio::test]
-async fn rules_that_are_later_or_not_proven_to_be_lost_are_reported() {
-    for (has_lineage, before_ms) in [(true, 2), (false, 22)] {
-        let history = history_with_revocation(has_lineage);
+async fn loss_of_later_rules_fails_a_restore_if_it_is_proven() {
+    for is_proven in [true, false] {
+        let history = history_with_revocation(is_proven);
         history.remove("0000000002");
-        assert!(history.verified(Round, before_ms).await.unwrap().rules().may_be_outdated);
+        let VerifiedPoints { points, shortfall } = select(&history, 2, RulesUse::Restore).await;
+        assert!(points[0].rules().may_be_outdated);
+        assert_eq!(shortfall.is_some(), is_proven);
     }
+}
+
+#[tokio::test]
+async fn damaged_segment_loses_no_rules_if_the_ring_is_unchanged() {
+    for (versions, is_lost) in [([Some(1), Some(1)], false), ([Some(1), Some(2)], true), ([None, None], true)]
+    {
+        let mut history = History::new();
+        for version in versions {
+            history.last.progress.ring_version = version;
+            history.append(Round, vec![BatchEnd]);
+        }
+        history.corrupt_body(2);
+        assert_eq!(select(&history, 1, RulesUse::Restore).await.shortfall.is_some(), is_lost, "{versions:?}");
+        let advice = select(&history, 2, RulesUse::Restore).await.shortfall.unwrap();
+        assert_eq!(advice.line.ends_with("Z --no-access"), is_lost, "{advice}");
+    }
+}
+
+#[tokio::test]
+async fn stopped_part_that_is_dated_ahead_supplies_no_rules() {
+    let mut history = History::new();
+    let origin = history.last.clone();
+    for (part, start_ms, version, thief) in [("1/2", 1000, 1, writer()), ("2/2", 0, 2, json!("Revoked"))] {
+        history.last = Preamble { part: part.parse().unwrap(), ..origin.clone() };
+        history.last.progress.ring_version = Some(version);
+        history.start_ms = start_ms;
+        history.access = list(&json!({ "thief": thief }));
+        history.append(Round, vec![BatchEnd]);
+    }
+    let rules = select(&history, u64::MAX, RulesUse::Restore).await.points[0].rules();
+    assert_eq!(rules.grants_of(&KeyspaceName::new("db1").unwrap()), []);
 }
 
 #[tokio::test]
