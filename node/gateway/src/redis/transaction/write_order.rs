@@ -7,8 +7,11 @@
 //! The block may be moving jobs, so its removals wait for all the additions that can precede them. So does a
 //! key that both loses and gains data, and whose commands must run together.
 
+mod likely_queues;
+
 use super::plan::Item;
 use anser_model::types::operation::{Command, KeyCommand, ListCommand, StreamCommand};
+use likely_queues::Additions;
 
 /// Whether the keys of a block wait for each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,18 +38,24 @@ pub(super) enum WritePhase {
     Scripts,
     /// Lists, sets, sorted sets and streams that both lose and gain data.
     QueueRewrites,
-    /// Those that only gain data.
+    /// Those that only gain data, and are no [likely queues](likely_queues).
+    Collections,
+    /// The likely queues that are sets or sorted sets.
+    QueueSets,
+    /// Those that are lists or streams.
     Queues,
 }
 
 impl WritePhase {
-    pub(super) const ALL: [WritePhase; 7] = [
+    pub(super) const ALL: [WritePhase; 9] = [
         WritePhase::Data,
         WritePhase::DataRewrites,
         WritePhase::Deletes,
         WritePhase::QueueRemovals,
         WritePhase::Scripts,
         WritePhase::QueueRewrites,
+        WritePhase::Collections,
+        WritePhase::QueueSets,
         WritePhase::Queues,
     ];
 
@@ -97,7 +106,21 @@ impl KeyWrites {
 }
 
 impl WriteOrder {
-    pub(super) fn phase(self, key: KeyItems<'_>) -> WritePhase {
+    /// The phase of each key.
+    pub(super) fn phases<'a>(self, keys: impl Iterator<Item = KeyItems<'a>>) -> Vec<WritePhase> {
+        let mut all = Vec::from_iter(keys.map(|key| (key, self.phase(key))));
+        let mut collections = Vec::new();
+        for (key, phase) in all.iter_mut().filter(|(_, phase)| *phase == WritePhase::Queues) {
+            *phase = WritePhase::Collections;
+            collections.push((phase, Additions::of(key.items)));
+        }
+        for (phase, additions) in likely_queues::choose(collections) {
+            *phase = if additions.is_sequence { WritePhase::Queues } else { WritePhase::QueueSets };
+        }
+        all.into_iter().map(|(_, phase)| phase).collect()
+    }
+
+    fn phase(self, key: KeyItems<'_>) -> WritePhase {
         if self == WriteOrder::Concurrent {
             return WritePhase::Data;
         }

@@ -58,7 +58,7 @@ impl<'a> Phases<'a> {
         Phases {
             shares,
             order,
-            phases: shares.shares.iter().map(|share| order.phase(share.key_items())).collect(),
+            phases: order.phases(shares.shares.iter().map(Share::key_items)),
             answers: shares.shares.iter().map(|_| None).collect(),
             progress,
             deadline: Deadline::new(shares.session, start_by),
@@ -77,7 +77,8 @@ impl<'a> Phases<'a> {
             if self.pending(|own| own == phase).next().is_none() {
                 continue;
             }
-            if self.withheld.is_none() && self.may_move_data() && Box::pin(self.protect()).await.is_break() {
+            let is_ordered = self.order == WriteOrder::QueuesLast && self.withheld.is_none();
+            if is_ordered && Box::pin(self.prepare(phase)).await.is_break() {
                 break;
             }
             if self.run(phase).await?.is_break() {
@@ -123,6 +124,18 @@ impl<'a> Phases<'a> {
         let flow = self.run_shares(|share, _| !share.may_write(), Terms::Plain).await?;
         self.is_bulk_load = only_loads && self.pending(|_| true).count() >= STORED_KEYS_MAX;
         Ok(flow)
+    }
+
+    /// Commits the remaining keys together if no order of them is safe. Breaks if the block has ended.
+    async fn prepare(&mut self, phase: WritePhase) -> ControlFlow<()> {
+        if self.may_move_data() {
+            self.protect().await
+        } else if phase >= WritePhase::QueueSets && !self.is_pledged && self.pending(|_| true).count() > 1 {
+            // One may hold the jobs of another. Under a pledge, the refusal of one must not stop the others.
+            self.try_final_transaction().await
+        } else {
+            ControlFlow::Continue(())
+        }
     }
 
     /// Commits the remaining keys together, or else pledges them. Breaks if the block has ended.

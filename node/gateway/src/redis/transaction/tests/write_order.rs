@@ -81,7 +81,7 @@ fn large_block_writes_its_queues_last() {
     Setup::with_small_blocks().run(async |client| {
         let reply = client.exec(large_block(request("HSET c state queued"))).await;
         assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)), "{reply:?}");
-        assert_eq!(written_keys(client), ["a", "b", "c", "list", "set", "sorted", "stream"]);
+        assert_eq!(written_keys(client), ["a", "b", "c", "set", "sorted", "stream", "list"]);
     });
 }
 
@@ -93,7 +93,7 @@ fn removals_without_a_final_transaction_precede_the_pushes() {
         block.extend(["DEL lease", "ZREM scheduled a", "EXPIRE job 60"].map(request));
         client.exec(block.into_iter().chain(large_pushes())).await;
         let removals = ["result", "lease", "job", "started", "scheduled"];
-        let queues = ["scripted", "list", "set", "sorted", "stream", "one", "two"];
+        let queues = ["scripted", "one", "two", "set", "sorted", "list", "stream"];
         assert_eq!(written_keys(client), [&["a", "b"][..], &removals, &queues].concat());
     });
 }
@@ -357,7 +357,7 @@ fn key_that_loses_and_gains_data_follows_the_other_jobs_and_precedes_the_other_q
         client.exec(block.into_iter().chain(large_pushes())).await;
         assert_eq!(
             written_keys(client),
-            ["a", "b", "c", "hash", "rotated", "list", "set", "sorted", "stream", "one", "two"]
+            ["a", "b", "c", "hash", "rotated", "one", "two", "set", "sorted", "list", "stream"]
         );
     });
 }

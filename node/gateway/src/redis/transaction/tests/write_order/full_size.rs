@@ -9,6 +9,7 @@ use anser_proto::consensus::limits::{KEYS_MAX, KeyLimits};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -87,6 +88,36 @@ fn refused_push_leaves_the_stored_keys_alone_without_a_trial() {
         assert!(is_error(&client.exec(block).await, "EXECABORT"));
         assert_eq!(copies(&mut client).await, [JOBS, 0]);
     });
+}
+
+#[test]
+fn jobs_in_collections_precede_their_queue() {
+    let forms = [("SADD", "RPUSH queue"), ("RPUSH", "RPUSH queue"), ("RPUSH", "ZADD queue 1")];
+    for ((store, push), is_push_first) in forms.into_iter().flat_map(|form| [(form, false), (form, true)]) {
+        // A worker can see a key from its plain write, or from the commit of its transaction.
+        let mut stored = BTreeSet::new();
+        let fault = move |execute: &ExecuteRequest| {
+            let step = execute.request.transaction();
+            let is_plain_push = step.is_none() && is_write(execute) && execute.key.as_bytes() == "queue";
+            if is_write(execute) && execute.key.as_bytes() != "queue" {
+                stored.insert(execute.key.clone());
+            }
+            if is_plain_push || matches!(step, Some(TransactionCommand::Commit { .. })) {
+                assert_eq!(stored.len(), JOBS, "{store}, {push}");
+            }
+            None
+        };
+        run(fault, async |[mut client, ..]| {
+            let mut block = Vec::from_iter(
+                (0..JOBS).flat_map(|job| [format!("{store} {job} step"), format!("{push} {job}")]),
+            );
+            if is_push_first {
+                block.reverse();
+            }
+            let reply = client.exec(block.iter().map(|line| request(line))).await;
+            assert!(matches!(&reply, Frame::Array(all) if !all.iter().any(Frame::is_error)));
+        });
+    }
 }
 
 #[test]

@@ -95,7 +95,8 @@ fn block_of_new_jobs_needs_one_round_for_each_key() {
     run(async |[mut client, ..], _| {
         let mut block = for_each_key(&["HSET # status queued", "HSET # data job"]);
         block.extend(["SADD queues list", "RPUSH list 0", "RPUSH list 1"].map(request));
-        assert_eq!(requests_of(&mut client, block).await.len(), KEYS + 2);
+        // The two queues commit as a transaction.
+        assert_eq!(requests_of(&mut client, block).await.len(), KEYS + 5);
     });
 }
 
