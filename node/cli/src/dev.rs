@@ -120,7 +120,7 @@ impl DevCluster {
             _lock: lock,
         };
         for plan in &cluster.layout.nodes {
-            cluster.processes.push(NodeProcess::start(plan.clone())?);
+            cluster.processes.push(NodeProcess::start(plan.clone(), args.linearizable.clone())?);
         }
         Ok(cluster)
     }

@@ -27,6 +27,8 @@ pub struct Config {
     pub keyspaces: Vec<KeyspaceName>,
     /// Whether the node belongs to a development cluster, where `SELECT` creates missing keyspaces.
     pub is_development: bool,
+    /// The keyspaces that it creates as linearizable ones.
+    pub development_linearizable: Vec<KeyspaceName>,
     /// How available keyspaces treat conditional commands.
     pub conditional: Conditional,
     /// Which `MULTI` blocks are atomic across keys.
@@ -133,6 +135,7 @@ impl Default for Config {
             api_address: None,
             keyspaces: vec![KeyspaceName::default()],
             is_development: false,
+            development_linearizable: Vec::new(),
             conditional: Conditional::Refuse,
             multi: Multi::Auto,
             channels: ChannelScope::Keyspace,

@@ -45,11 +45,11 @@ pub(crate) use exchange::{ReplyInbox, ReplySlot};
 pub(crate) use first_attempt::{BatchTime, FirstAttempt, KeyCommands};
 pub(crate) use large_reads::ListedElements;
 pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
-pub(crate) use persistence::{ClientPresence, PERSISTENCE, Persistence};
+pub(crate) use persistence::{ClientPresence, DELAY_WAIT_MAX, PERSISTENCE, Persistence};
 pub use scope::{Scope, WatchLoop, Write};
 pub(crate) use shared::PAGES_MAX;
 pub use shared::SharedStore;
-pub(crate) use slowness::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, may_run_late, slow_attempt_time};
+pub(crate) use slowness::{SLOW_WRITE_MIN, may_run_late, slow_attempt_time};
 pub(crate) use transaction::{Locks, PartDelivery};
 pub(crate) use waiting_clients::WaitingClient;
 pub use walk::{Walk, Walked};
@@ -286,10 +286,15 @@ impl Store {
         let exchange = &self.0.exchange;
         let id = ChangeId(self.random());
         let deadline = exchange.node.tick().plus_ms(CREATION_MS_MAX);
+        let properties = Properties::default();
+        let change = if self.config().development_linearizable.contains(&name) {
+            Change::CreateLinearizable { name: name.clone(), properties }
+        } else {
+            Change::CreateKeyspace { name: name.clone(), properties }
+        };
         let _alone = self.node_wide().creation.lock().await;
         while self.keyspace(index).is_err() && exchange.node.tick() < deadline {
-            let change = Change::CreateKeyspace { name: name.clone(), properties: Properties::default() };
-            let request = Body::Admin(Sender::Client(caller.name()).attribute(id, change));
+            let request = Body::Admin(Sender::Client(caller.name()).attribute(id, change.clone()));
             exchange.call(exchange.envelope(Role::Membership, deadline, request)).await;
             if self.keyspace(index).is_err() {
                 tokio::time::sleep(CREATION_PAUSE).await;

@@ -108,6 +108,18 @@ fn production_settings_refuse_what_dev_allows() {
 }
 
 #[test]
+fn select_gives_a_keyspace_the_mode_that_dev_was_asked_for() {
+    let cluster = TestCluster::start_with(&["--nodes", "1", "--linearizable", "db2"]);
+    // An early client finds the keyspace absent too.
+    cluster.cli("keyspace drop db2 --yes").exits(0);
+    let mut redis = Connection::open(cluster.nodes[0].quic);
+    redis.expect("SELECT 2", "OK");
+    redis.expect("XADD events 1-0 a b", "\"1-0\"");
+    redis.expect("SELECT 3", "OK");
+    redis.run("XADD events 1-0 a b").is_error("ERR", "cannot hold streams");
+}
+
+#[test]
 fn dev_continues_without_a_gateway_whose_port_is_taken() {
     let mut cluster = TestCluster::start_with(&["--nodes", "1"]);
     let address = cluster.nodes[0].quic;

@@ -3,6 +3,7 @@
 use super::layout::NodePlan;
 use super::redis;
 use crate::files::replace;
+use anser_model::KeyspaceName;
 use anser_node::config::GatewayConfig;
 use anyhow::{Context, Result};
 use std::fs;
@@ -28,6 +29,8 @@ const LAST_LINES: usize = 3;
 pub struct NodeProcess {
     plan: NodePlan,
     gateway: Option<GatewayConfig>,
+    /// The keyspaces of `--linearizable`. A client may select one before `dev` has created it.
+    linearizable: Vec<KeyspaceName>,
     running: Option<(Child, Instant)>,
     /// Restarts since the process was last stable.
     restarts: u32,
@@ -36,9 +39,10 @@ pub struct NodeProcess {
 
 impl NodeProcess {
     /// Starts the node.
-    pub fn start(plan: NodePlan) -> Result<NodeProcess> {
+    pub fn start(plan: NodePlan, linearizable: Vec<KeyspaceName>) -> Result<NodeProcess> {
         let gateway = redis::gateway_of(&plan);
-        let mut process = NodeProcess { plan, gateway, running: None, restarts: 0, restart_at: None };
+        let mut process =
+            NodeProcess { plan, gateway, linearizable, running: None, restarts: 0, restart_at: None };
         process.spawn()?;
         Ok(process)
     }
@@ -66,6 +70,10 @@ impl NodeProcess {
         let mut command = Command::new(&binary);
         for (name, _) in std::env::vars_os().filter(|(name, value)| !self.plan.inherits(name, value)) {
             command.env_remove(name);
+        }
+        if !self.linearizable.is_empty() {
+            let names = Vec::from_iter(self.linearizable.iter().map(KeyspaceName::as_str));
+            command.env("ANSER_REDIS_DEVELOPMENT_LINEARIZABLE", names.join(","));
         }
         let child = command
             .arg("node")

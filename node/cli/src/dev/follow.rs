@@ -29,7 +29,7 @@ impl DevCluster {
         for plan in plans {
             if !self.processes.iter().any(|process| process.plan().name == plan.name) {
                 output::note(&format!("starting new node {}", plan.name));
-                self.processes.push(NodeProcess::start(plan.clone())?);
+                self.processes.push(NodeProcess::start(plan.clone(), Vec::new())?);
             }
         }
         self.processes.sort_by(|a, b| a.plan().name.cmp(&b.plan().name));

@@ -20,15 +20,19 @@ pub(super) async fn create(layout: &Layout, names: &[KeyspaceName]) -> Result<()
     }
     let operator = Client::builder().profile(layout.operator_profile()).connect().await?;
     for name in names {
-        match operator.newest_ring().await?.keyspace_mode(name) {
-            None => operator
-                .create_linearizable_keyspace(name, Properties::default())
-                .await
-                .with_context(|| format!("cannot create keyspace {name}"))?,
-            Some(Mode::Linearizable) => {}
-            Some(_) => bail!(
+        let mut mode = operator.newest_ring().await?.keyspace_mode(name);
+        if mode.is_none() {
+            let Err(error) = operator.create_linearizable_keyspace(name, Properties::default()).await else {
+                continue;
+            };
+            // A client's `SELECT` may have created it meanwhile.
+            let found = operator.newest_ring().await?.keyspace_mode(name);
+            mode = Some(found.ok_or(error).with_context(|| format!("cannot create keyspace {name}"))?);
+        }
+        if mode != Some(Mode::Linearizable) {
+            bail!(
                 "keyspace {name} exists and is not linearizable, and a mode cannot be changed; choose another name"
-            ),
+            );
         }
     }
     operator.close().await;

@@ -2,7 +2,8 @@
 //! `max_wait`. The store itself gives a single request more time.
 //!
 //! Invariant (I-400): only a command without effect is repeated, and only while its client is connected.
-//! Unless that is known to wait, the command must be one that [may run late](crate::store::may_run_late) (I-403).
+//! Unless that is known to wait, the command must be one that
+//! [may run late](crate::store::may_run_late) (I-403).
 
 use super::session::Session;
 use crate::cause::Cause;

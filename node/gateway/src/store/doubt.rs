@@ -6,8 +6,8 @@
 
 use super::Store;
 use super::delivery::StoreDelivery;
-use super::persistence::ClientPresence;
-use super::slowness::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, may_run_late, slow_attempt_time};
+use super::persistence::{ClientPresence, DELAY_WAIT_MAX};
+use super::slowness::{SLOW_WRITE_MIN, may_run_late, slow_attempt_time};
 use anser_proto::Tick;
 use anser_proto::client::ClientRequest;
 use anser_proto::consensus::register::ExecuteRequest;

@@ -9,6 +9,10 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+/// The longest wait of one command for slow replicas, or for long locks. A large batch gets no further time
+/// after 120 s.
+pub(crate) const DELAY_WAIT_MAX: Duration = Duration::from_secs(150);
+
 /// How long after the latest start of its command a write is repeated. With the default `max_wait`, the reply
 /// then precedes the 5 s timeout of common libraries, which would send the command a second time.
 pub(crate) const PERSISTENCE: Duration = Duration::from_millis(2500);

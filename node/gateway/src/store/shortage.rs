@@ -1,5 +1,5 @@
-//! The gateway's part in a shortage of disk space: it remembers that moves lack room, and has the refusal of a
-//! large addition kept.
+//! The gateway's part in a shortage of disk space: it remembers that moves lack room, and has the refusal of
+//! a large addition kept.
 //!
 //! Invariant (I-423): a large addition in doubt gets a definite answer, like a pop.
 
@@ -24,8 +24,8 @@ impl Store {
     }
 }
 
-/// Whether a request of this size is large, and replaces no data. Only a kept refusal of its retry proves that
-/// its first attempt has no effect.
+/// Whether a request of this size is large, and replaces no data. Only a kept refusal of its retry proves
+/// that its first attempt has no effect.
 pub(super) fn is_large_addition(commands: &[Command], bytes: usize) -> bool {
     bytes > PROMPT_ADDITION_BYTES_MAX
         && commands.iter().all(|command| WriteKind::of(command) != WriteKind::Other)

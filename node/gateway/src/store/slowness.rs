@@ -17,9 +17,6 @@ use anser_proto::drivers::transaction::Part;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The longest wait of one command for slow replicas, or for long locks. A large batch gets no further time
-/// after 120 s.
-pub(crate) const DELAY_WAIT_MAX: Duration = Duration::from_secs(150);
 /// A write that takes this long is slow. A coordinator ends the shortest requests just after this time.
 pub(crate) const SLOW_WRITE_MIN: Duration = Duration::from_millis(750);
 /// The replicas count as slow for this long after a slow write, plus twice its time. That outlasts the next

@@ -76,7 +76,8 @@ section!(Redis {
     advertise: HostPort,
     sentinel_name: String,
     sentinel_advertise: HostPort,
-    development: bool
+    development: bool,
+    development_linearizable: Vec<KeyspaceName>
 });
 section!(Api { max_connections: NonZeroUsize, idle_timeout: OrOff });
 section!(Log { level: String, format: LogFormat, slow_request: OrOff });
@@ -133,7 +134,7 @@ impl Raw {
     pub(super) fn override_with(&mut self, section: &str, key: &str, value: &str) -> Result<(), String> {
         // Lists are comma-separated. Other values are tried as a string first, then as a bare number.
         let list: Vec<&str> = value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
-        let over = if matches!(key, "seeds" | "keyspaces" | "http_hosts") {
+        let over = if matches!(key, "seeds" | "keyspaces" | "development_linearizable" | "http_hosts") {
             one_setting(section, key, &format!("{list:?}"))
         } else {
             one_setting(section, key, &toml::Value::from(value).to_string())

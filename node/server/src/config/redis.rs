@@ -70,6 +70,7 @@ pub(super) fn validate(
         api_address: node.api.as_ref().map(|api| api.address),
         keyspaces: raw.keyspaces.unwrap_or(usual.keyspaces),
         is_development: raw.development.unwrap_or(usual.is_development),
+        development_linearizable: raw.development_linearizable.unwrap_or_default(),
         multi: raw.multi.map_or(usual.multi, |multi| match multi {
             Multi::Auto => gateway::Multi::Auto,
             Multi::PerKey => gateway::Multi::PerKey,
