@@ -28,8 +28,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Names a library that closes its connection at a timeout.
 const HANDSHAKE: &str = "CLIENT SETINFO LIB-NAME redis-py";
-/// A list with two items of 9 MiB exceeds it.
-const SMALL_REPLY_BYTES_MAX: usize = 16 << 20;
 /// The time limit of a whole test.
 const TEST_TIME_MAX: Duration = Duration::from_secs(60);
 
@@ -162,9 +160,7 @@ fn run_with(config: Config, test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<
         let mut record = fake::record();
         record.linearizable.insert(KeyspaceId(1));
         fake.join(record);
-        let mut service = RedisService::new(store.clone());
-        service.limits.workspace.reply_bytes_max = SMALL_REPLY_BYTES_MAX;
-        let service = Rc::new(service);
+        let service = Rc::new(RedisService::new(store.clone()));
         let outage = Outage { service: Rc::downgrade(&service), ..outage };
         let connect = || {
             let client = service.clients.add(store.config().reported_address());

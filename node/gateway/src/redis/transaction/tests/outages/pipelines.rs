@@ -5,20 +5,20 @@ use super::*;
 use anser_model::types::operation::Command;
 use anser_proto::consensus::register::ExecuteRequest;
 
-fn with_small_replies() -> Setup {
-    let mut setup = Setup::real(true);
-    setup.limits.workspace.reply_bytes_max = SMALL_REPLY_BYTES_MAX;
-    setup
+/// Pushes two items that together exceed the limit on replies. After a larger first one, the second would
+/// wait for a flush, which these replicas never run.
+async fn fill_large_list(worker: &mut Client<'_>) {
+    for (length, kib) in [(1, 7500), (2, 9500)] {
+        let reply = worker.run(&format!("RPUSH large {}", "x".repeat(kib << 10))).await;
+        assert_eq!(reply, Frame::Integer(length));
+    }
 }
 
 #[test]
 fn trim_does_not_run_after_a_refused_read() {
     for removal in ["LTRIM large 2 -1", "DEL large", "SET large empty", "MSET other x large empty"] {
         run(async |worker, other, _| {
-            let job = "x".repeat(9 << 20);
-            for _ in 0..2 {
-                worker.run(&format!("RPUSH large {job}")).await;
-            }
+            fill_large_list(worker).await;
             send(worker, &format!("LRANGE large 0 -1\n{removal}\n")).await;
             assert!(worker.read().await.is_error());
             let reply = worker.read().await;
@@ -55,11 +55,8 @@ fn delete_does_not_run_after_a_refused_script_or_block_that_reads() {
         (format!("EVAL \"{script}\" 1 large"), 0),
         (format!("MULTI\n{}INCR batches\nEXEC", "LRANGE large 0 -1\n".repeat(5)), 7),
     ] {
-        with_small_replies().run(async |worker| {
-            let job = "x".repeat(9 << 20);
-            for _ in 0..2 {
-                worker.run(&format!("RPUSH large {job}")).await;
-            }
+        Setup::real(true).run(async |worker| {
+            fill_large_list(worker).await;
             send(worker, &format!("{read}\nDEL large\n")).await;
             for _ in 0..queued {
                 worker.read().await;
@@ -75,10 +72,7 @@ fn delete_does_not_run_after_a_refused_script_or_block_that_reads() {
 fn trim_far_behind_a_refused_read_runs_only_in_the_next_pipeline() {
     const BETWEEN: usize = 3000;
     run(async |worker, other, _| {
-        let job = "x".repeat(9 << 20);
-        for _ in 0..2 {
-            worker.run(&format!("RPUSH large {job}")).await;
-        }
+        fill_large_list(worker).await;
         send(worker, &format!("LRANGE large 0 -1\n{}DEL large\n", "PING\n".repeat(BETWEEN))).await;
         assert!(worker.read().await.is_error());
         for _ in 0..BETWEEN {
@@ -209,10 +203,7 @@ fn block_or_script_removes_nothing_after_a_failed_read() {
 #[test]
 fn block_that_removes_nothing_of_a_failed_read_runs() {
     run(async |worker, _, _| {
-        let job = "x".repeat(9 << 20);
-        for _ in 0..2 {
-            worker.run(&format!("RPUSH large {job}")).await;
-        }
+        fill_large_list(worker).await;
         send(worker, "LRANGE large 0 -1\nMULTI\nLLEN large\nDEL jobs\nEXEC\n").await;
         assert!(worker.read().await.is_error());
         for _ in ["MULTI", "LLEN", "DEL"] {
@@ -264,9 +255,7 @@ fn withheld_copy_protects_its_source() {
 fn protection_ends_although_a_shared_connection_never_runs_out_of_commands() {
     const BLOCK: &str = "MULTI\nINCR a\nEXEC\n";
     run(async |worker, _, _| {
-        for _ in 0..2 {
-            worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
-        }
+        fill_large_list(worker).await;
         worker.fake.delay.set(Duration::from_millis(100));
         send(worker, &format!("LRANGE large 0 -1\n{}", BLOCK.repeat(4))).await;
         assert!(worker.read().await.is_error());
@@ -293,10 +282,8 @@ fn pause_in_the_middle_of_a_command_does_not_end_the_protection() {
 
 #[test]
 fn script_does_not_delete_an_undeclared_key_after_its_refused_read() {
-    with_small_replies().run(async |worker| {
-        for _ in 0..2 {
-            worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
-        }
+    Setup::real(true).run(async |worker| {
+        fill_large_list(worker).await;
         let script = |key| format!("EVAL \"return redis.call('DEL', '{key}')\" 0\n");
         send(worker, &format!("LRANGE large 0 -1\n{}{}", script("other"), script("large"))).await;
         assert!(worker.read().await.is_error());
@@ -308,10 +295,8 @@ fn script_does_not_delete_an_undeclared_key_after_its_refused_read() {
 
 #[test]
 fn withheld_script_does_not_prolong_the_protection() {
-    with_small_replies().run(async |worker| {
-        for _ in 0..2 {
-            worker.run(&format!("RPUSH large {}", "x".repeat(9 << 20))).await;
-        }
+    Setup::real(true).run(async |worker| {
+        fill_large_list(worker).await;
         // The pop delays the script until the delete has arrived.
         let script = "EVAL \"return redis.call('DEL', 'large')\" 1 declared";
         send(worker, &format!("LRANGE large 0 -1\nBLPOP gate 1\n{script}\n")).await;
