@@ -198,11 +198,12 @@ def old_copy(rig: Rig) -> None:
 
 
 def parts(rig: Rig) -> None:
-    """Only all parts together can delete keys."""
+    """Only all parts together can delete keys. A lost part fails a restore, and an unknown one does not."""
     repository = Repository(rig, rig.in_directory(), rig.create_keyspace())
     rig.load(repository.keyspace, {f"key{index}": "good" for index in range(KEYS)})
     for part in ("1/2", "2/2"):
         repository.back_up(f"--part {part}")
+        repository.restore()
     good = rig.contents(repository.keyspace)
     rig.load(repository.keyspace, {"new": "bad"})
     bad = rig.contents(repository.keyspace)
@@ -211,6 +212,10 @@ def parts(rig: Rig) -> None:
     assert_equal(rig.contents(repository.keyspace), bad)
     rig.run(undo)
     assert_equal(rig.contents(repository.keyspace), good)
+    shutil.rmtree(f"{repository.store.url}/part-1-of-2")
+    restore = repository.line("restore", "--overwrite")
+    assert_refused(rig.attempt(restore), [USAGE], "part 1/2", "--part")
+    rig.run(f"{restore} --part 2/2")
 
 
 def unfit_target(rig: Rig) -> None:
