@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -78,8 +79,10 @@ def bad_segments(rig: Rig) -> None:
                 else:
                     store.write(name, content)
                 with harmless(repository) as restore:
-                    assert_refused(rig.attempt(restore), [USAGE], "segment")
-                    assert_refused(repository.inspect("--verify"), [USAGE], "segment")
+                    refusal = rig.attempt(restore)
+                    assert_refused(refusal, [USAGE], "segment")
+                    advice = re.findall(r"--before \S+Z", refusal.stderr) or ["no restore point is left"]
+                    assert_refused(repository.inspect("--verify"), [USAGE], "segment", advice[-1])
             store.write(name, intact)
         repository.verify()
         repository.assert_restores(expected)

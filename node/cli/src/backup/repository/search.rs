@@ -8,7 +8,7 @@ mod choice;
 mod properties;
 mod survey;
 
-use super::{Defect, Generation, Preamble, Repository, SavedAccess, SegmentError};
+use super::{Generation, Preamble, Repository, SavedAccess, SegmentError};
 use crate::failure::Failure;
 pub use choice::{
     Absence, CLOCK_STEP_MS_MAX, Choice, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint,
@@ -37,13 +37,12 @@ impl Repository {
         Ok(views.iter().filter_map(|view| view.absence).collect())
     }
 
-    /// The latest `--before` that restores some keyspace, and needs none of these damaged segments. Each is
-    /// given by its generation and its number. `None` if there is no such time.
-    pub async fn intact_until(&self, damaged: &[(u64, u64)]) -> Result<Option<u64>, Failure> {
+    /// The latest `--before` that restores some keyspace, and needs no damaged segment. `None` if there is
+    /// no such time.
+    pub async fn intact_until(&self, damage: Option<Damage>) -> Result<Option<u64>, Failure> {
         let mut survey = Survey::open(self.clone()).await?;
-        for &(generation, segment) in damaged {
-            let defect = Defect::Corrupt;
-            survey.add_damage(Damage { generation, segment, defect, description: String::new() }).await?;
+        if let Some(damage) = damage {
+            survey.add_damage(damage).await?;
         }
         let views = survey.views(PointQuery::default()).await?;
         let states = views.iter().rev().flat_map(|view| [&view.intact_rounds, &view.intact_exacts]);

@@ -3,6 +3,7 @@
 //! Invariant (I-388): it succeeds only if every part has a point that can be restored.
 
 use crate::backup::format::{SegmentItem, SegmentReader};
+use crate::backup::repository::search::Damage;
 use crate::backup::repository::{AgeIdentity, Generation, Preamble, Repository, SegmentError, no_segments};
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
@@ -81,7 +82,7 @@ async fn check_absences(repository: &Repository) -> Result<(), Failure> {
 /// each generation, newest first.
 async fn check_points(repository: &Repository, ends: &[Preamble]) -> Result<(), Failure> {
     let newest = &ends.first().ok_or_else(no_segments)?.progress;
-    if repository.intact_until(&[]).await?.is_none() {
+    if repository.intact_until(None).await?.is_none() {
         return Err(Failure::usage(
             "the segments are intact, but there is no restore point, since the first copy is unfinished; run \
              the backup until it stores a point",
@@ -115,11 +116,12 @@ impl Verified {
                 Err(SegmentError::Unreadable(failure)) => return Err(failure),
                 // The writer is deleting the generation.
                 Err(_) if repository.generation(generation.number).await?.last() < number => break,
-                Err(damage) => {
-                    let failure = Failure::usage(damage).and(DAMAGE_ADVICE);
-                    return Err(match repository.intact_until(&[(generation.number, number)]).await {
+                Err(error) => {
+                    let damage = Damage::of(generation.number, number, error)?;
+                    let failure = Failure::usage(&damage.description).and(DAMAGE_ADVICE);
+                    return Err(match repository.intact_until(Some(damage)).await {
                         Ok(Some(time_ms)) => failure.and(format_args!(
-                            "a restore with --before {} does not need it",
+                            "a restore with --before {} does not need its keys",
                             output::utc_ms(time_ms)
                         )),
                         Ok(None) => failure.and("no restore point is left without it"),

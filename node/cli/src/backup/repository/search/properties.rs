@@ -4,6 +4,7 @@
 mod history;
 
 use super::*;
+use crate::backup::repository::Defect;
 use crate::backup::repository::SegmentKind::{self, Exact, Round};
 use crate::backup::repository::retention::{GenerationState, RetentionRule, choose_expired};
 use anser_model::KeyspaceId;

@@ -2,7 +2,8 @@
 
 use super::super::part::{PartSelection, SelectionOptions};
 use super::*;
-use crate::backup::repository::{GAP_MS_MIN, SiteChange};
+use crate::backup::repository::search::Damage;
+use crate::backup::repository::{Defect, GAP_MS_MIN, SiteChange};
 use crate::backup::restore::others::require_complete;
 use crate::backup::restore::selection::KeySelection;
 use crate::backup::restore::source::OpenedBackup;
@@ -72,12 +73,20 @@ async fn damage_leaves_the_newest_intact_point_and_names_its_time() {
 async fn verification_is_told_the_last_intact_time() {
     let empty = History::new();
     let repository = Repository::open(empty.url()).unwrap();
-    assert_eq!(repository.intact_until(&[]).await, Ok(None));
+    assert_eq!(repository.intact_until(None).await, Ok(None));
     let history = three_rounds();
     let repository = Repository::open(history.url()).unwrap();
-    assert_eq!(repository.intact_until(&[]).await, Ok(Some(3)));
-    assert_eq!(repository.intact_until(&[(1, 3)]).await, Ok(Some(2)));
-    assert_eq!(repository.intact_until(&[(1, 1)]).await, Ok(None));
+    assert_eq!(repository.intact_until(None).await, Ok(Some(3)));
+    // If the second segment is unlinked, the first may be the foreign one.
+    for (segment, defect, expected) in [
+        (3, Defect::Corrupt, Some(2)),
+        (1, Defect::Corrupt, None),
+        (3, Defect::Unlinked, Some(2)),
+        (2, Defect::Unlinked, None),
+    ] {
+        let damage = Damage { generation: 1, segment, defect, description: String::new() };
+        assert_eq!(repository.intact_until(Some(damage)).await, Ok(expected), "{segment} {defect}");
+    }
 }
 
 #[tokio::test]
