@@ -36,6 +36,8 @@ pub enum RulesUse {
 
 /// A sign that newer rules than the restored ones were saved.
 pub(super) struct DamagedRules {
+    /// When the hidden rules were saved; `u64::MAX` if the damage hides that too.
+    pub time_ms: u64,
     /// False if a healthy repository can look the same.
     pub is_proven: bool,
     cause: String,
@@ -44,15 +46,17 @@ pub(super) struct DamagedRules {
 impl From<AccessLoss> for DamagedRules {
     fn from(loss: AccessLoss) -> DamagedRules {
         match loss {
-            AccessLoss::Damaged(damage) => DamagedRules { is_proven: true, cause: damage.to_string() },
+            AccessLoss::Damaged(damage) => {
+                DamagedRules { time_ms: u64::MAX, is_proven: true, cause: damage.to_string() }
+            }
             AccessLoss::Recorded { time_ms } => {
                 let time = output::utc_ms(time_ms);
                 let cause = format!("the segment with the grants and revocations of {time} is lost");
-                DamagedRules { is_proven: true, cause }
+                DamagedRules { time_ms, is_proven: true, cause }
             }
             AccessLoss::Unrecorded { generation } => {
                 let cause = format!("generation {generation} is missing, perhaps because of --keep-for");
-                DamagedRules { is_proven: false, cause }
+                DamagedRules { time_ms: u64::MAX, is_proven: false, cause }
             }
         }
     }
@@ -88,7 +92,7 @@ impl SegmentRules {
         }
         let Some((generation, access)) = found else { return Ok(None) };
         let mut newer = Vec::new();
-        let on_damage = |rules| newer.push(rules);
+        let on_damage = |rules| newer.push(DamagedRules { time_ms: access.time_ms, ..rules });
         let intact = SegmentRules::at(repository, &generation, access.segment, identities, on_damage).await?;
         // Any change of the rules raises the ring version, which the preamble of a damaged body still shows.
         if !newer.is_empty()

@@ -1,8 +1,8 @@
 //! Selects the points of all parts, verifies them, and chooses again around the damage that it finds.
 //!
-//! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, or the newest
-//! access rules are lost, the restore ends with a failure. A time is advised only after the choice has been
-//! tried with it.
+//! Invariant (I-391): if a selected keyspace does not get its last point of the requested time, or the access
+//! rules of that time are lost, the restore ends with a failure. A time is advised only after the choice has
+//! been tried with it.
 
 use super::part::{PartSelection, SelectedKeyspace, SelectionOptions};
 use super::rules::{DamagedRules, RulesUse};
@@ -24,7 +24,7 @@ pub struct PointSelection {
     parts: Vec<PartSelection>,
     /// The newest access rules of any part.
     rules: SavedRules,
-    /// Describes the proven loss of newer rules.
+    /// Describes the proven loss of newer rules, if they were saved by the requested time.
     lost_rules: Option<String>,
 }
 
@@ -74,7 +74,10 @@ impl PointSelection {
         if !restores {
             return Ok(());
         }
-        self.lost_rules = damaged.iter().find(|rules| rules.is_proven).map(DamagedRules::statement);
+        // Rules of a later time only cause a warning, so that a time before the damage can be restored.
+        let requested_ms = self.options.query.before_ms.unwrap_or(u64::MAX);
+        let lost = damaged.iter().find(|rules| rules.is_proven && rules.time_ms <= requested_ms);
+        self.lost_rules = lost.map(DamagedRules::statement);
         if damaged.is_empty() {
             warnings::of_old_rules(&self.parts, intact_ms).iter().for_each(|line| output::note(line));
         }
@@ -183,8 +186,7 @@ impl PointSelection {
             return Ok(None);
         }
         if let Some(options) = self.intact_time().await? {
-            let access = if self.lost_rules.is_some() { " --no-access" } else { "" };
-            statements.push(format!("the newest intact state is restored by {options}{access}"));
+            statements.push(format!("the newest intact state is restored by {options}"));
         }
         Ok(Some(Failure::usage(statements.join("; "))))
     }

@@ -53,13 +53,11 @@ async fn lost_rules_fail_a_restore_of_intact_keys() {
 }
 
 #[tokio::test]
-async fn loss_of_later_rules_fails_a_restore_if_it_is_proven() {
-    for is_proven in [true, false] {
-        let history = history_with_revocation(is_proven);
+async fn rules_that_are_later_or_not_proven_to_be_lost_are_reported() {
+    for (has_lineage, before_ms) in [(true, 2), (false, 22)] {
+        let history = history_with_revocation(has_lineage);
         history.remove("0000000002");
-        let VerifiedPoints { points, shortfall } = select(&history, 2, RulesUse::Restore).await;
-        assert!(points[0].rules().may_be_outdated);
-        assert_eq!(shortfall.is_some(), is_proven);
+        assert!(history.verified(Round, before_ms).await.unwrap().rules().may_be_outdated);
     }
 }
 
@@ -73,9 +71,10 @@ async fn damaged_segment_loses_no_rules_if_the_ring_is_unchanged() {
             history.append(Round, vec![BatchEnd]);
         }
         history.corrupt_body(2);
-        assert_eq!(select(&history, 1, RulesUse::Restore).await.shortfall.is_some(), is_lost, "{versions:?}");
-        let advice = select(&history, 2, RulesUse::Restore).await.shortfall.unwrap();
-        assert_eq!(advice.line.ends_with("Z --no-access"), is_lost, "{advice}");
+        let earlier = history.verified(Round, 1).await.unwrap();
+        assert_eq!(earlier.rules().may_be_outdated, is_lost, "{versions:?}");
+        let shortfall = select(&history, 2, RulesUse::Restore).await.shortfall.unwrap();
+        assert_eq!(shortfall.line.contains("only older grants"), is_lost, "{shortfall}");
     }
 }
 

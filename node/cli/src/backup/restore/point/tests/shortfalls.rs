@@ -58,10 +58,7 @@ async fn damage_leaves_the_newest_intact_point_and_names_its_time() {
         let VerifiedPoints { points, shortfall } = history.select(Round, 9, false).await.unwrap();
         assert!(shortfall.unwrap().line.contains(&advice));
         let fallback = points[0].keyspaces().remove(0);
-        let advised =
-            history.select_with(&point_args(Round, intact_ms), RulesUse::Report, false).await.unwrap();
-        assert_eq!(advised.shortfall, None);
-        let advised = advised.points[0].keyspaces().remove(0);
+        let advised = history.verified(Round, intact_ms).await.unwrap().keyspaces().remove(0);
         assert_eq!(fallback.identity(), advised.identity());
         assert!(advised.is_complete && !fallback.is_complete);
         // An older state must not replace live keys.
@@ -155,19 +152,23 @@ async fn gap_and_change_of_site_cause_warnings() {
 }
 
 #[tokio::test]
-async fn damaged_rules_fail_a_restore_of_intact_keys() {
+async fn damaged_rules_of_the_requested_time_fail_a_restore_of_intact_keys() {
     type Harm = fn(&History);
-    let cases: [Harm; 2] =
-        [|history| history.corrupt_body(4), |history| std::fs::write(history.path(4), "").unwrap()];
-    for harm in cases {
+    // Each harm, and the earliest time that may include the hidden rules.
+    let cases: [(Harm, u64); 2] = [
+        (|history| history.corrupt_body(4), 4),
+        (|history| std::fs::write(history.path(4), "").unwrap(), u64::MAX),
+    ];
+    for (harm, lost_ms) in cases {
         let mut history = three_rounds();
         history.access = serde_json::from_str(r#"{ "thief": "Revoked" }"#).unwrap();
         // No round needs this segment.
         history.append(Exact, vec![BatchEnd]);
         harm(&history);
-        let VerifiedPoints { points, shortfall } = history.select(Round, 3, false).await.unwrap();
+        let VerifiedPoints { points, shortfall } = history.select(Round, lost_ms, false).await.unwrap();
         assert_eq!(points[0].keyspaces()[0].point.ended_ms, 3);
         assert!(shortfall.unwrap().line.contains("only older grants and revocations"));
+        assert_eq!(history.restore(Round, 3).await, "a=3");
     }
 }
 
