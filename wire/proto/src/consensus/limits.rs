@@ -23,8 +23,9 @@ pub struct KeyLimits {
 impl KeyLimits {
     /// For all keys of a run without scripts, and of any run before protocol 7.
     pub const PLAIN: KeyLimits = KeyLimits { count_max: KEYS_MAX, bytes_max: KEY_BYTES_MAX };
-    /// For the keys that a run with scripts locks. Its commit record names them all.
-    pub const SCRIPT: KeyLimits = KeyLimits { count_max: 32_768, bytes_max: 4 << 20 };
+    /// For the keys that a run with scripts locks. Its commit record names them all. A clean-up may delete
+    /// several keys for each job.
+    pub const SCRIPT: KeyLimits = KeyLimits { count_max: 65_536, bytes_max: 4 << 20 };
     /// For all keys that such a run uses. A clean-up names several absent keys for each that it deletes.
     pub const USED: KeyLimits = KeyLimits { count_max: 262_144, bytes_max: 32 << 20 };
 

@@ -12,7 +12,7 @@ fn on_keys(command: &str, count: usize, suffix: &str) -> String {
 
 #[test]
 fn call_beyond_the_keys_that_it_may_write_is_refused_before_it_locks_them() {
-    for (is_upgrading, limit) in [(false, 32_768), (true, 4096)] {
+    for (is_upgrading, limit) in [(false, 65_536), (true, 4096)] {
         let gateway = Gateway::default();
         gateway.is_upgrading.set(is_upgrading);
         gateway.run_declaring("k0", &[&on_keys("MSET", limit + 1, " v")]);
@@ -28,7 +28,7 @@ fn call_beyond_the_keys_that_it_may_write_is_refused_before_it_locks_them() {
 fn absent_keys_count_towards_no_limit_on_locks() {
     let gateway = Gateway::default();
     gateway.plain("SET k7 job");
-    gateway.run_declaring("a", &[&format!("INCR a; {}", on_keys("DEL", 33_000, ""))]);
+    gateway.run_declaring("a", &[&format!("INCR a; {}", on_keys("DEL", 66_000, ""))]);
     assert_eq!(gateway.replies(), integers([1]));
     assert_eq!(gateway.count("replace"), 1);
 }
@@ -89,10 +89,10 @@ fn call_with_too_many_absent_keys_to_lock_delays_tombstone_gc() {
         let gateway = Gateway::default();
         gateway.wave_ms.set(20);
         gateway.waves_per_collection.set(Some(100));
-        gateway.run_declaring("a", &[&format!("{first_step}; {}", on_keys("EXISTS", 33_000, ""))]);
+        gateway.run_declaring("a", &[&format!("{first_step}; {}", on_keys("EXISTS", 66_000, ""))]);
         assert_eq!(gateway.replies(), integers([0]), "{first_step}");
         assert_eq!(gateway.count("replace"), 0);
-        assert!(gateway.count("check") <= 4 * 33_001);
+        assert!(gateway.count("check") <= 4 * 66_001);
     }
 }
 

@@ -199,9 +199,9 @@ fn step_takes_no_further_request_once_it_has_8_mib() {
 }
 
 #[test]
-fn run_with_scripts_locks_32_768_keys() {
+fn run_with_scripts_locks_65_536_keys() {
     for (count, ending) in
-        [(32_768, RunEnding::Committed), (32_769, RunEnding::TooLarge(TransactionLimit::Keys(32_768)))]
+        [(65_536, RunEnding::Committed), (65_537, RunEnding::TooLarge(TransactionLimit::Keys(65_536)))]
     {
         let mut driver = driver();
         driver.set_key_limits(KeyLimits::SCRIPT);
