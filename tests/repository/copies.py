@@ -47,7 +47,7 @@ def single_runs(rig: Rig) -> None:
 
 
 def beside_feeds(rig: Rig) -> None:
-    """A writer that follows a feed copies the other keyspaces once, and again if it was killed meanwhile."""
+    """A writer that follows a feed copies the other keyspaces once after each start."""
     store = rig.in_directory()
     followed = Repository(rig, store, rig.create_keyspace())
     large = Repository(rig, store, create_feedless(rig))
@@ -63,16 +63,31 @@ def beside_feeds(rig: Rig) -> None:
 
     with everything.writer("--follow --every 1s"):
         wait_for("the copy has begun", lambda: bool(store.segments()))
+    restarted = before(now_ms()).removeprefix("--before ")
+
+    def are_copied() -> bool:
+        times = [copy["to"] for copy in copies()] + [copies()[-1]["exact_to"]]
+        return all(ended and ended > restarted for ended in times)
+
     with everything.writer("--follow --every 1s"):
-        wait_for(
-            "both are copied", lambda: copies()[-1]["exact_to"] is not None and all(c["to"] for c in copies())
-        )
+        wait_for("both are copied", are_copied)
         copied = copies()
         followed.write_and_wait("later")
         assert copies() == copied, "a keyspace was copied twice in one generation"
     everything.verify()
     for repository in (followed, large, small):
         repository.assert_current()
+
+
+def repeated_copies(rig: Rig) -> None:
+    """A writer that follows repeats an empty copy once there are keys, and every copy after a restart."""
+    repository = Repository(rig, rig.in_directory(), create_feedless(rig))
+    with repository.writer("--follow --every 1s"):
+        wait_for("the empty copy is stored", lambda: "stored the round point" in rig.log.read_text())
+        repository.write_and_wait("first")
+    rig.load(repository.keyspace, {"second": "value"})
+    with repository.writer("--follow --every 1s"):
+        wait_for("there is a new copy", lambda: "second" in repository.restore()[1])
 
 
 def copied_parts(rig: Rig) -> None:

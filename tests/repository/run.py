@@ -41,6 +41,7 @@ CASES = {
         refusals.grants,
         copies.single_runs,
         copies.beside_feeds,
+        copies.repeated_copies,
         copies.copied_parts,
         copies.lost_feed,
         copies.long_collection,

@@ -4,6 +4,7 @@
 //! Deliberately absent: an index or a lock, which a killed writer could leave stale.
 
 mod age;
+mod ancestry;
 mod annex;
 pub(crate) mod continuous;
 mod defect;
@@ -21,6 +22,7 @@ mod timeline;
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
 pub use age::{AgeIdentity, encrypt};
+pub use ancestry::Ancestry;
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
 use bytes::Bytes;
 pub use defect::Defect;
@@ -41,6 +43,8 @@ pub const SEGMENT_BYTES: usize = 16 << 20;
 const SEGMENT_BYTES_MAX: u64 = (8 * SEGMENT_BYTES + 2 * MERGED_FRAME_BYTES_MAX) as u64;
 /// The first request for a preamble asks for this many bytes.
 const HEAD_BYTES: u64 = 64 << 10;
+/// Most segments of a first copy that the writer and `--list` check. Each costs a request.
+const CHECKED_SEGMENTS_MAX: u64 = 16;
 /// The digits in the name of a generation or a segment.
 const NAME_DIGITS: usize = 10;
 /// A higher number names no generation or segment. It is probably a Unix time, which also has ten digits.
@@ -210,12 +214,33 @@ impl Repository {
         Ok(preamble)
     }
 
-    /// The preamble of a generation's newest segment. Fails if the generation has a gap.
+    /// The preamble of a generation's newest segment. Fails if the generation has a gap, or if its first
+    /// copy [is damaged](Self::check_first_copy).
     pub async fn newest_preamble(&self, generation: &Generation) -> Result<Preamble, SegmentError> {
         for number in 1..generation.last() {
             self.locate(generation, number)?;
         }
-        self.preamble(generation, generation.last()).await
+        let newest = self.preamble(generation, generation.last()).await?;
+        self.check_first_copy(generation, &newest.progress).await?;
+        Ok(newest)
+    }
+
+    /// Checks the preambles and the sizes at the start of a generation's first round, which every point needs.
+    /// A failed request ends the check without an error, since a bucket may have archived old objects.
+    pub async fn check_first_copy(
+        &self,
+        generation: &Generation,
+        progress: &Progress,
+    ) -> Result<(), SegmentError> {
+        let last = progress.first_round.map_or(generation.last(), |round| round.last_segment);
+        for number in 1..=last.min(CHECKED_SEGMENTS_MAX) {
+            match self.preamble(generation, number).await {
+                Ok(_) => {}
+                Err(SegmentError::Unreadable(_)) => break,
+                Err(damage) => return Err(damage),
+            }
+        }
+        Ok(())
     }
 
     /// Reads and checks a whole segment, and that it directly follows `previous`.

@@ -4,8 +4,9 @@
 //! annexes, and a later release can append another part. A segment without an annex has the default values,
 //! except for its copied keyspaces.
 
+use super::Ancestry;
 use super::defect::Defect;
-use super::progress::{Gap, OmittedKeyspaces, Progress, RepositoryScope, SiteChange};
+use super::progress::{Gap, OmittedKeyspaces, Progress, RepositoryScope, SiteChange, UnreadReplicas};
 use anser_model::KeyspaceId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -47,7 +48,9 @@ pub(super) fn append(progress: &Progress, encoded: Vec<u8>) -> postcard::Result<
         ring_version: progress.ring_version,
         parts_found: progress.parts_found,
     };
-    postcard::to_extend(&(annex, progress.lineage, progress.timeline), encoded)
+    let unread: Vec<UnreadReplicas> = progress.keyspaces.iter().map(|known| known.unread).collect();
+    let parts = (annex, progress.lineage, progress.timeline, Some(&progress.ancestry), Some(unread));
+    postcard::to_extend(&parts, encoded)
 }
 
 /// Completes `progress` from the bytes that follow its preamble.
@@ -63,7 +66,14 @@ pub(super) fn apply(bytes: &[u8], progress: &mut Progress) -> Result<(), Defect>
     let (annex, rest) = postcard::take_from_bytes::<Annex>(bytes).map_err(|_| Defect::Corrupt)?;
     let (lineage, rest) = take_part(rest)?;
     progress.lineage = lineage;
-    progress.timeline = take_part(rest)?.0;
+    let (timeline, rest) = take_part(rest)?;
+    progress.timeline = timeline;
+    let (ancestry, rest) = take_part::<Ancestry>(rest)?;
+    progress.ancestry = ancestry.unwrap_or_default();
+    let unread = take_part::<Vec<UnreadReplicas>>(rest)?.0.unwrap_or_default();
+    for (known, unread) in progress.keyspaces.iter_mut().zip(unread) {
+        known.unread = unread;
+    }
     if annex.keyspaces.len() != progress.keyspaces.len() {
         return Err(Defect::Corrupt);
     }

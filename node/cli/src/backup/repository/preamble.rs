@@ -10,6 +10,7 @@
 //! version. Every version keeps this frame, so that the hash tells a newer segment from a corrupt one.
 
 use super::age::{self, AgeIdentity};
+use super::ancestry::Ancestry;
 use super::annex;
 use super::defect::Defect;
 use super::progress::{Lineage, OmittedKeyspaces, Progress, SegmentKind};
@@ -112,6 +113,14 @@ impl Preamble {
         let mut origin = Preamble::origin(self.cluster_id.clone(), self.part, self.generation + 1);
         origin.progress.lineage = Some(self.as_predecessor());
         origin.progress.parts_found = self.progress.parts_found;
+        origin.progress.ancestry = self.progress.ancestry.clone();
+        origin
+    }
+
+    /// The origin of the generation that follows a rollback of the cluster. An origin keeps its number.
+    pub fn origin_after_rollback(&self) -> Preamble {
+        let mut origin = if self.number > 0 { self.next_origin() } else { self.clone() };
+        origin.progress.ancestry = Ancestry::starting_at(origin.generation);
         origin
     }
 

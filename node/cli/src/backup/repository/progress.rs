@@ -3,7 +3,7 @@
 //! postcard is positional, so the encoded fields never change. The skipped ones are in the
 //! [annex](super::annex).
 
-use super::Timeline;
+use super::{Ancestry, Timeline};
 use anser_client::feed::FeedCursor;
 use anser_model::KeyspaceId;
 use serde::{Deserialize, Serialize};
@@ -62,6 +62,8 @@ pub struct Progress {
     /// As of the segment's time. `None` in a segment of release 0.6.0.
     #[serde(skip)]
     pub timeline: Option<Timeline>,
+    #[serde(skip)]
+    pub ancestry: Ancestry,
 }
 
 /// What a generation records so that the loss of an older one shows.
@@ -145,6 +147,18 @@ pub struct KeyspaceProgress {
     /// The latest change, which may have been in an earlier generation.
     #[serde(skip)]
     pub site_change: Option<SiteChange>,
+    #[serde(skip)]
+    pub unread: UnreadReplicas,
+}
+
+/// Whether a node was silent, or hints were undelivered, while a keyspace was read. An acknowledged write can
+/// then be missing, if no majority held it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnreadReplicas {
+    /// For the keyspace's newest round.
+    pub in_round: bool,
+    /// For what has been read since.
+    pub since_round: bool,
 }
 
 /// The start of a point that is being written.
@@ -195,6 +209,7 @@ impl KeyspaceProgress {
             exact: None,
             is_copied: false,
             site_change: None,
+            unread: UnreadReplicas::default(),
         }
     }
 

@@ -33,6 +33,8 @@ const REQUEST_TIMEOUT: &str = "60s";
 /// The bounds of a request's retries. The library's own would hide a wrong endpoint for minutes.
 const RETRIES_MAX: usize = 6;
 const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
+/// Most repetitions of a listing whose reply has broken off.
+const CUT_RETRIES_MAX: u32 = 3;
 
 /// The objects below a repository's URL.
 #[derive(Clone, Debug)]
@@ -261,7 +263,7 @@ impl Store {
         let is_missing = match &error {
             Error::NotFound { .. } if self.bucket.is_none() => true,
             Error::NotFound { .. } | Error::PermissionDenied { .. } if self.bucket.is_some() => {
-                !self.is_listed(path).await.map_err(|error| self.failure(error))?
+                !self.whole_listing(|| self.is_listed(path)).await?
             }
             _ => false,
         };
@@ -280,6 +282,20 @@ impl Store {
             }
         }
         Ok(false)
+    }
+
+    /// Repeats a listing whose reply breaks off. The library retries a request only until its reply begins.
+    async fn whole_listing<T, F>(&self, list: impl Fn() -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut retries = 0;
+        loop {
+            match list().await {
+                Err(error) if errors::is_cut(&error) && retries < CUT_RETRIES_MAX => retries += 1,
+                result => return result.map_err(|error| self.failure(error)),
+            }
+        }
     }
 
     async fn patiently<T, F>(&self, request: impl Fn() -> F) -> Result<T, Failure>
@@ -306,9 +322,7 @@ impl Store {
             let directories = entries.into_iter().filter(|(_, metadata)| metadata.is_dir());
             return Ok(directories.map(|(name, _)| name).collect());
         }
-        let list = || async {
-            self.objects.list_with_delimiter(Some(path)).await.map_err(|error| self.failure(error))
-        };
+        let list = || self.whole_listing(|| self.objects.list_with_delimiter(Some(path)));
         let listed = self.patiently(list).await?;
         Ok(listed.common_prefixes.iter().filter_map(Path::filename).filter_map(parse).collect())
     }
@@ -324,18 +338,18 @@ impl Store {
             let files = entries.into_iter().filter(|(_, metadata)| metadata.is_file());
             return Ok(files.map(|(number, metadata)| (number, metadata.len())).collect());
         }
-        self.patiently(|| self.list_sizes(path, parse)).await
+        self.patiently(|| self.whole_listing(|| self.list_sizes(path, parse))).await
     }
 
     async fn list_sizes(
         &self,
         path: &Path,
         parse: fn(&str) -> Option<u64>,
-    ) -> Result<BTreeMap<u64, u64>, Failure> {
+    ) -> Result<BTreeMap<u64, u64>, Error> {
         let mut sizes = BTreeMap::new();
         let mut objects = self.objects.list(Some(path));
         while let Some(object) = objects.next().await {
-            let object = object.map_err(|error| self.failure(error))?;
+            let object = object?;
             if let Some(name) = object.location.filename()
                 && let Some(number) = parse(name)
                 && object.location == path.clone().join(name)

@@ -105,7 +105,7 @@ fn with_annex(annex: &[u8]) -> Result<Preamble, Defect> {
 
 #[tokio::test]
 async fn annex_has_its_golden_bytes() {
-    let annex = [golden("annex"), golden("lineage"), golden("timeline")].concat();
+    let annex = ["annex", "lineage", "timeline", "ancestry", "unread"].map(golden).concat();
     let mut preamble = Preamble { is_encrypted: false, ..with_annex(&annex).unwrap() };
     let mut expected = with_annex(&[]).unwrap().progress;
     let name = anser_model::KeyspaceName::default();
@@ -131,6 +131,9 @@ async fn annex_has_its_golden_bytes() {
         reading,
         behind_ms: 54,
     });
+    expected.ancestry = Ancestry::starting_at(55);
+    expected.ancestry.advance(&Ancestry::of_ring(56, &[(KeyspaceId(57), name.clone())], b"ca"));
+    expected.keyspaces[0].unread.in_round = true;
     expected.keyspaces[0].is_copied = true;
     expected.keyspaces[0].site_change = Some(SiteChange { from: Some("dc".to_owned()), before_ms: 37 });
     assert_eq!(preamble.progress, expected);
@@ -154,11 +157,12 @@ fn copy_outlasts_a_writer_that_drops_the_annex() {
 
 #[test]
 fn annex_can_be_extended_but_not_truncated() {
-    let annex = [golden("annex"), golden("lineage"), golden("timeline")].concat();
+    let parts = ["annex", "lineage", "timeline", "ancestry", "unread"].map(golden);
+    let annex = parts.concat();
     assert_eq!(with_annex(&golden("annex")).unwrap().progress.lineage, None);
     assert_eq!(with_annex(&[&annex, b"later".as_slice()].concat()).unwrap().progress.gaps.len(), 1);
     assert_eq!(with_annex(&[2]), Err(Defect::Version(2)));
-    let part_ends = [golden("annex").len(), annex.len() - golden("timeline").len()];
+    let part_ends = [1, 2, 3, 4].map(|count| parts[..count].concat().len());
     for end in (1..annex.len()).filter(|end| !part_ends.contains(end)) {
         assert_eq!(with_annex(&annex[..end]), Err(Defect::Corrupt), "{end}");
     }

@@ -67,6 +67,16 @@ impl SavedRules {
         }
     }
 
+    /// Gives their earlier rights to the grantees of a keyspace, if a rollback of the cluster has left them
+    /// unrestricted.
+    pub fn restrict_again(&mut self, keyspace: &KeyspaceName, earlier: &SavedRules) {
+        for (name, rights) in &earlier.rights {
+            if rights.grants().any(|(granted, _)| granted == keyspace) {
+                self.rights.entry(name.clone()).or_insert_with(|| rights.clone());
+            }
+        }
+    }
+
     /// Keeps the grants of a dropped keyspace whose name is in use again, unless the newer keyspace has other
     /// grants. An interrupted restore may have created that keyspace.
     pub fn keep_replaced(&mut self, keyspace: &KeyspaceName, earlier: &SavedRules) {

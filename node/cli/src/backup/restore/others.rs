@@ -176,6 +176,9 @@ pub(super) fn require_complete(
         if let Some(changed_ms) = points.iter().filter_map(|point| point.site_changed_ms).min() {
             return Err(refusal_after_site_change(name, changed_ms));
         }
+        if points.iter().any(|point| point.has_unread) {
+            return Err(refusal("some replicas or hints were not read"));
+        }
         if points.iter().any(|point| !point.is_complete) {
             return Err(refusal("later points of that time are damaged or missing"));
         }

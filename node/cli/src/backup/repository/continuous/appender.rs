@@ -54,6 +54,8 @@ pub(super) struct Appender {
     has_access: bool,
     /// Whether the next round must be stored even if it finds no change.
     has_news: bool,
+    /// Whether a node was silent, or hints were undelivered, at the last check.
+    pub has_unread: bool,
     /// The torn and lost collections of the open segment.
     pub summary: BackupSummary,
     /// The kind of the following items.
@@ -130,6 +132,7 @@ impl Appender {
             omitted: None,
             has_clear_text: false,
             has_news: true,
+            has_unread: false,
             summary: BackupSummary::default(),
             kind: SegmentKind::Round,
             is_in_batch: false,
@@ -148,6 +151,12 @@ impl Appender {
     /// The writer of the next generation.
     pub fn successor(&self, scope: &BackupScope) -> Appender {
         Appender::new(&self.repository, &self.recipients, &self.clock, self.stored.next_origin(), scope)
+    }
+
+    /// The writer of the generation that follows a rollback of the cluster.
+    pub fn after_rollback(&self, scope: &BackupScope) -> Appender {
+        let origin = self.stored.origin_after_rollback();
+        Appender::new(&self.repository, &self.recipients, &self.clock, origin, scope)
     }
 
     /// Records how far the generation that this one replaces has been written.
@@ -275,8 +284,11 @@ impl Appender {
     pub async fn end_round(&mut self, is_required: bool) -> Result<(), Failure> {
         let ended_ms = self.clock.next_ms()?;
         let Some(start) = self.progress.open_round.take() else { return Ok(()) };
-        let has_caught_up = |known: &KeyspaceProgress| known.is_read && known.behind_since.is_some();
-        let is_point = self.has_news || is_required || self.progress.keyspaces.iter().any(has_caught_up);
+        let has_changed = |known: &KeyspaceProgress| {
+            known.is_read
+                && (known.behind_since.is_some() || known.unread.since_round != known.unread.in_round)
+        };
+        let is_point = self.has_news || is_required || self.progress.keyspaces.iter().any(has_changed);
         let point = self.point(start, ended_ms);
         for known in &mut self.progress.keyspaces {
             if known.is_copied && !known.is_read {
@@ -292,7 +304,10 @@ impl Appender {
                     }
                     _ => since,
                 });
-            } else if is_point {
+                continue;
+            }
+            known.unread.in_round = mem::take(&mut known.unread.since_round);
+            if is_point {
                 known.round =
                     Some(Point { first_segment: since.segment, started_ms: since.time_ms, ..point });
             }

@@ -29,12 +29,15 @@ const QUEUED_ITEMS_MAX: usize = 4;
 /// With `--follow`, the pauses after consecutive failures of a keyspace.
 const RETRY_FIRST_MS: u64 = 10_000;
 const RETRY_MAX_MS: u64 = 3_600_000;
+/// The least time between two looks into a keyspace whose copy is empty, and the most that one takes.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+const RECHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The copies of one writer. They go only into its newest generation.
 pub(super) struct Copier<'a> {
     client: &'a Client,
     args: &'a FullScanArgs,
-    /// With `--follow`, a keyspace is copied once per generation, and otherwise once per run.
+    /// With `--follow`, a failed copy is repeated, and so is an empty one once its keyspace has keys.
     follows: bool,
     pub generation: u64,
     running: Option<RunningCopy<'a>>,
@@ -46,6 +49,8 @@ struct CopyAttempt {
     result: Result<(), Failure>,
     failures: u32,
     retry_at: Instant,
+    /// If it has succeeded without a key, when the keyspace was last seen empty.
+    empty_at: Option<Instant>,
 }
 
 /// A scan, which advances only while its next item is awaited.
@@ -55,6 +60,7 @@ pub(super) struct RunningCopy<'a> {
     /// The result of the scan. Its last items may still be queued.
     outcome: Option<Result<Omissions, Failure>>,
     items: mpsc::Receiver<SegmentItem>,
+    is_empty: bool,
 }
 
 type CopyScan<'a> = LocalBoxFuture<'a, Result<Omissions, Failure>>;
@@ -72,8 +78,13 @@ impl<'a> Copier<'a> {
     /// Directs the copies to this generation. An unfinished copy into another is abandoned.
     pub fn select(&mut self, generation: u64) {
         if self.generation != generation {
-            *self = Copier { generation, ..Copier::new(self.client, self.args, self.follows) };
+            self.restart(generation);
         }
+    }
+
+    /// Makes every keyspace due in this generation.
+    pub fn restart(&mut self, generation: u64) {
+        *self = Copier { generation, ..Copier::new(self.client, self.args, self.follows) };
     }
 
     /// Whether [`Self::advance`] would copy anything.
@@ -87,7 +98,7 @@ impl<'a> Copier<'a> {
         self.attempts.iter().filter_map(|(id, attempt)| Some((*id, attempt.result.as_ref().err()?)))
     }
 
-    /// Makes a failed copy due again.
+    /// Makes a copy due again.
     pub fn forget(&mut self, id: KeyspaceId) {
         self.attempts.remove(&id);
     }
@@ -95,15 +106,31 @@ impl<'a> Copier<'a> {
     /// The index of the next keyspace to copy.
     fn due(&self, appender: &Appender) -> Option<usize> {
         appender.progress.keyspaces.iter().position(|known| {
-            let attempt = self.attempts.get(&known.id);
             let is_unfinished = !known.is_read && (known.round.is_none() || known.behind_since.is_some());
-            let is_due = if self.follows {
-                is_unfinished && attempt.is_none_or(|attempt| attempt.retry_at <= Instant::now())
-            } else {
-                attempt.is_none()
-            };
-            known.is_copied && is_due
+            let is_due =
+                |attempt: &CopyAttempt| self.follows && is_unfinished && attempt.retry_at <= Instant::now();
+            known.is_copied && self.attempts.get(&known.id).is_none_or(is_due)
         })
+    }
+
+    /// Looks into one keyspace whose copy is empty, and makes it due if it has a key now. Copying it instead
+    /// would add a segment to every round.
+    pub async fn recheck_empty(&mut self, appender: &Appender) {
+        let empty = self.attempts.iter().filter_map(|(id, attempt)| {
+            let keyspace = appender.header.keyspaces.get(appender.index_of_copy(*id)?)?;
+            Some((attempt.empty_at?, *id, &keyspace.name))
+        });
+        let Some((_, id, name)) = empty.min().filter(|(at, ..)| at.elapsed() >= RECHECK_INTERVAL) else {
+            return;
+        };
+        let FullScanArgs { consistency, part, .. } = *self.args;
+        let scan = self.client.keyspace(name.as_str()).scan().keys_only().level(consistency).limit(1);
+        let mut scan = scan.part(u32::from(part.number) - 1, u32::from(part.count));
+        if let Ok(Some(Ok(_))) = tokio::time::timeout(RECHECK_TIMEOUT, scan.next()).await {
+            self.forget(id);
+        } else if let Some(attempt) = self.attempts.get_mut(&id) {
+            attempt.empty_at = Some(Instant::now());
+        }
     }
 
     /// Copies for about `budget` at most. After the first [`SLICE`], it also returns when a copy ends, which
@@ -124,7 +151,7 @@ impl<'a> Copier<'a> {
                 }
                 break;
             };
-            self.on_end(appender, index, copy.id, outcome);
+            self.on_end(appender, index, &copy, outcome);
             if started.elapsed() >= budget.min(SLICE) {
                 break;
             }
@@ -151,9 +178,11 @@ impl<'a> Copier<'a> {
         &mut self,
         appender: &mut Appender,
         index: usize,
-        id: KeyspaceId,
+        copy: &RunningCopy<'_>,
         outcome: Result<Omissions, Failure>,
     ) {
+        let id = copy.id;
+        let empty_at = (copy.is_empty && outcome.is_ok()).then(Instant::now);
         let mut failures = 0;
         let mut retry_at = Instant::now();
         match &outcome {
@@ -175,11 +204,12 @@ impl<'a> Copier<'a> {
         {
             output::note(&format!("warning: not copied: {failure}; trying again later"));
         }
-        self.attempts.insert(id, CopyAttempt { result: outcome.map(drop), failures, retry_at });
+        self.attempts.insert(id, CopyAttempt { result: outcome.map(drop), failures, retry_at, empty_at });
     }
 
     fn advise(&self, SavedKeyspace { name, .. }: &SavedKeyspace) {
-        let rate = if self.follows { "only once per generation" } else { "in every run" };
+        let rate =
+            if self.follows { "only once per generation and start of the writer" } else { "in every run" };
         output::note(&format!(
             "warning: keyspace {name} has no feed, so it is copied whole, and {rate}; {}",
             feed_advice(name)
@@ -189,7 +219,7 @@ impl<'a> Copier<'a> {
 
 impl<'a> RunningCopy<'a> {
     pub fn new(id: KeyspaceId, scan: CopyScan<'a>, items: mpsc::Receiver<SegmentItem>) -> RunningCopy<'a> {
-        RunningCopy { id, scan, outcome: None, items }
+        RunningCopy { id, scan, outcome: None, items, is_empty: true }
     }
 
     /// Adds items as one batch, until about `budget` has passed or the segment is full. Returns the outcome
@@ -203,7 +233,10 @@ impl<'a> RunningCopy<'a> {
         let started = Instant::now();
         while started.elapsed() < budget && !appender.is_full() {
             match tokio::time::timeout(budget.saturating_sub(started.elapsed()), self.next()).await {
-                Ok(CopyStep::Item(item)) => appender.add(index, item).await?,
+                Ok(CopyStep::Item(item)) => {
+                    self.is_empty = false;
+                    appender.add(index, item).await?;
+                }
                 // After a failure within a collection, the next copy's resynchronization deletes its pieces.
                 Ok(CopyStep::End(outcome)) => {
                     appender.end_copy_batch(index);

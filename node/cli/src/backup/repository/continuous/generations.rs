@@ -4,6 +4,7 @@
 //! encrypted one.
 
 use super::clock::RepositoryTime;
+use super::scope::BackupScope;
 use crate::backup::repository::{Generation, Preamble, Progress, Repository, RepositoryScope, SegmentError};
 use crate::failure::Failure;
 use crate::output;
@@ -34,6 +35,14 @@ impl Resumption {
             self.current = self.current.next_origin();
         }
     }
+
+    /// Gives up the generations that are being written, if the cluster has been rolled back since.
+    pub fn leave_if_undone(&mut self, scope: &BackupScope) {
+        if std::iter::once(&self.current).chain(&self.next).any(|last| scope.undoes(&last.progress)) {
+            self.current = self.next.take().as_ref().unwrap_or(&self.current).origin_after_rollback();
+            warn_of_rollback(self.current.generation);
+        }
+    }
 }
 
 /// Checks that the repository accepts this writer, and finds where it continues. Changes nothing.
@@ -54,6 +63,10 @@ pub(super) async fn resume(
     let mut scope = None;
     let mut time = RepositoryTime::default();
     for number in repository.generations().await?.into_iter().rev() {
+        // A generation from before a rollback is never continued.
+        if newest.as_ref().is_some_and(|newest| number < newest.progress.ancestry.first_generation) {
+            break;
+        }
         let generation = repository.generation(number).await?;
         if generation.segments.is_empty() {
             continue;
@@ -99,10 +112,10 @@ pub(super) async fn resume(
     Ok(Resumption { current, next: None, scope: scope.unwrap_or(RepositoryScope::All), time })
 }
 
-/// How the generations end, damaged or not, from the newest back to a complete one.
-pub(super) async fn recent_progress(repository: &Repository) -> Result<Vec<Progress>, Failure> {
+/// How the generations end, damaged or not, from the newest back to a complete one, or to `first`.
+pub(super) async fn recent_progress(repository: &Repository, first: u64) -> Result<Vec<Progress>, Failure> {
     let mut recent = Vec::new();
-    for number in repository.generations().await?.into_iter().rev() {
+    for number in repository.generations().await?.into_iter().rev().take_while(|number| *number >= first) {
         let generation = repository.generation(number).await?;
         let Some(last) = repository.last_readable(&generation, drop).await? else { continue };
         let is_complete = last.progress.complete_ms.is_some();
@@ -124,6 +137,13 @@ pub(super) async fn has_clear_text(
         Err(SegmentError::Unreadable(failure)) => Err(failure),
         Err(SegmentError::Damaged { .. }) => Ok(false),
     }
+}
+
+pub(super) fn warn_of_rollback(generation: u64) {
+    output::note(&format!(
+        "warning: the cluster has returned to an earlier state, so generation {generation} starts with a full \
+         copy; `anser restore --before` still reaches the earlier points"
+    ));
 }
 
 fn warn_of(damage: Option<SegmentError>) {

@@ -8,16 +8,19 @@ use super::retries::retry_pause;
 use super::rounds::{RoundBudget, RoundReader};
 use super::scope::BackupScope;
 use crate::backup::repository::{Point, Progress};
+use crate::bulk::full_scan::Omissions;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use anser_client::Client;
-use anser_model::KeyspaceId;
+use anser_model::{KeyspaceId, KeyspaceName};
 use indicatif::HumanBytes;
 use serde_json::json;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A round without changes is stored only if the newest point is this old.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// After a round that has taken this long, the nodes are checked again.
+const RECHECK_AFTER: Duration = Duration::from_secs(1);
 /// Without `--follow`, the other keyspaces get points during a copy, at intervals that double between these.
 const COPY_ROUND_INTERVAL_FIRST: Duration = Duration::from_secs(4);
 const COPY_ROUND_INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -41,7 +44,15 @@ pub(super) struct PointWriter<'a> {
 
 impl PointWriter<'_> {
     /// Returns whether the set of keyspaces has changed.
-    pub async fn refresh_scope(&mut self, progress: &Progress) -> Result<bool, Failure> {
+    async fn refresh_scope(&mut self, progress: &Progress) -> Result<bool, Failure> {
+        let scope = self.fetch_scope().await?;
+        if scope.undoes(progress) {
+            return Err(Failure::new(FailureKind::Unavailable, "the cluster has been rolled back"));
+        }
+        self.adopt_scope(scope, progress)
+    }
+
+    pub async fn fetch_scope(&self) -> Result<BackupScope, Failure> {
         let mut scope = Box::pin(BackupScope::fetch(self.command, self.client)).await?;
         if scope.header.cluster_id != self.scope.header.cluster_id {
             return Err(Failure::usage(
@@ -49,6 +60,11 @@ impl PointWriter<'_> {
             ));
         }
         scope.kind = self.scope.kind;
+        Ok(scope)
+    }
+
+    /// Returns whether the set of keyspaces has changed.
+    pub fn adopt_scope(&mut self, mut scope: BackupScope, progress: &Progress) -> Result<bool, Failure> {
         scope.saved.clone_from(&self.scope.saved);
         scope.denied.clone_from(&self.scope.denied);
         scope.keep_saved(progress);
@@ -116,7 +132,12 @@ impl PointWriter<'_> {
         appender.begin_round(&self.scope).await?;
         // That may have repeated the upload of a point.
         self.report(appender);
+        self.check_replicas(appender).await;
+        let started = Instant::now();
         let outcome = self.reader.read_round(appender, budget).await?;
+        if !appender.has_unread && started.elapsed() >= RECHECK_AFTER {
+            self.check_replicas(appender).await;
+        }
         self.copy(appender, copier::SLICE).await?;
         let exact = if outcome.is_finished && appender.has_point() {
             self.store_points(appender).await?
@@ -124,6 +145,23 @@ impl PointWriter<'_> {
             appender.store().await.map(Ok)?
         };
         outcome.passed_over.map(|()| exact)
+    }
+
+    /// Looks for silent nodes and undelivered hints, of which a feed says nothing.
+    async fn check_replicas(&self, appender: &mut Appender) {
+        let available = appender.header.keyspaces.iter().filter(|keyspace| !keyspace.is_linearizable);
+        let names: Vec<KeyspaceName> = available.map(|keyspace| keyspace.name.clone()).collect();
+        if names.is_empty() {
+            appender.note_unread(false);
+            return;
+        }
+        let hints = self.client.undelivered_hints(&names).await;
+        // A single run has warned at its start.
+        if self.command.args.follow && !appender.has_unread {
+            let unread_nodes = hints.silent.iter().map(ToString::to_string).collect();
+            Omissions { unread_nodes, undelivered_hints: hints.count, ..Omissions::default() }.warn();
+        }
+        appender.note_unread(hints.count > 0 || !hints.silent.is_empty());
     }
 
     /// Continues the copies for about `budget` at most. Omits a keyspace that the writer may not read, unless

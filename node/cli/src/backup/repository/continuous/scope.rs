@@ -5,7 +5,7 @@
 use super::RepositoryCommand;
 use crate::backup::access;
 use crate::backup::format::BackupHeader;
-use crate::backup::repository::{Progress, RepositoryScope, SiteChange};
+use crate::backup::repository::{Ancestry, Progress, RepositoryScope, SiteChange};
 use crate::bulk::preflight::no_keyspace;
 use crate::bulk::saved::SavedKeyspace;
 use crate::definition::KeyspaceSpec;
@@ -39,6 +39,7 @@ pub(super) struct BackupScope {
     pub access_omitted: Option<Failure>,
     /// The access rules are those of this version, or of a later one.
     pub ring_version: u64,
+    pub ancestry: Ancestry,
 }
 
 /// What a new generation inherits of a saved keyspace.
@@ -59,6 +60,10 @@ impl BackupScope {
         let ring = explain(client, client.newest_ring().await).await?;
         let mut keyspaces = KeyspaceSpec::all_in(&ring);
         let existing = keyspaces.iter().map(|known| known.keyspace.id).collect();
+        let names: Vec<_> = keyspaces.iter().map(|it| (it.keyspace.id, it.keyspace.name.clone())).collect();
+        // Every writer has the CA's certificate, and the repository does not.
+        let authority = std::fs::read(command.client.operator_profile()?.ca)
+            .map_err(|error| Failure::usage(format!("cannot read the CA's certificate: {error}")))?;
         let named = &command.keyspaces;
         keyspaces.retain(|known| named.is_empty() || named.contains(&known.keyspace.name));
         keyspaces.sort_by_key(|known| known.keyspace.id);
@@ -95,6 +100,7 @@ impl BackupScope {
             saved: BTreeMap::new(),
             access_omitted,
             ring_version: ring.step(),
+            ancestry: Ancestry::of_ring(ring.step(), &names, &authority),
         })
     }
 
@@ -181,6 +187,11 @@ impl BackupScope {
             Some(Failure::usage(line).and(format!("use another repository, or {}", feed_advice(name))))
         });
         Err(reason.unwrap_or_else(|| Failure::usage("there is no keyspace to back up")))
+    }
+
+    /// Whether the cluster has been rolled back since a generation got to `progress`.
+    pub fn undoes(&self, progress: &Progress) -> bool {
+        progress.ancestry.is_undone_in(&self.ancestry)
     }
 
     /// Whether a saved keyspace still exists, but is no longer selected.

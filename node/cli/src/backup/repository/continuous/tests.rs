@@ -4,6 +4,7 @@ mod copies;
 mod failing_keyspaces;
 mod histories;
 mod reports;
+mod rollbacks;
 mod wrong_clocks;
 
 use super::appender::Appender;
@@ -15,7 +16,7 @@ use super::scope::BackupScope;
 use super::*;
 use crate::backup::format::SegmentItem;
 use crate::backup::format::fuzzing::segment_header;
-use crate::backup::repository::{Preamble, Repository, RepositoryScope, SegmentKind, Timeline};
+use crate::backup::repository::{Ancestry, Preamble, Repository, RepositoryScope, SegmentKind, Timeline};
 use crate::bulk::saved::BackupPart;
 use crate::bulk::saved::{Piece, SavedKey};
 use crate::clock::now_ms;
@@ -49,6 +50,7 @@ fn scope() -> BackupScope {
         saved: BTreeMap::new(),
         access_omitted: None,
         ring_version: 1,
+        ancestry: Ancestry::default(),
     }
 }
 
@@ -462,4 +464,37 @@ async fn damaged_preamble_hides_no_later_generation_from_retention() {
     expiry.existing = scope().existing;
     expiry.run(soon(), Duration::MAX).await.unwrap();
     assert_eq!(repository.generations().await.unwrap(), [3]);
+}
+
+#[tokio::test]
+async fn truncated_first_copy_ends_its_generation_and_fails_the_listing() {
+    let (directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    for _ in 0..2 {
+        complete(&mut appender, 0).await;
+    }
+    let path = directory.path().join("0000000001/0000000001");
+    let bytes = std::fs::read(&path).unwrap();
+    std::fs::write(path, &bytes[..bytes.len() - 1]).unwrap();
+    assert_eq!(appender.is_broken(true).await, Ok(true));
+    assert_eq!(start(&repository).await.stored.generation, 2);
+    let url = directory.path().to_str().unwrap();
+    listing::list(url, BackupPart::ALL, Some(Duration::MAX), &[]).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn round_records_unread_replicas_across_a_restart() {
+    let (_directory, repository) = empty();
+    let mut appender = start(&repository).await;
+    appender.note_unread(true);
+    add_batch(&mut appender, "first").await;
+    appender.store().await.unwrap();
+    let mut appender = start(&repository).await;
+    for expected in [true, false] {
+        appender.begin_round(&scope()).await.unwrap();
+        appender.note_unread(false);
+        appender.end_batch(0, "end".to_owned(), true);
+        appender.end_round(false).await.unwrap();
+        assert_eq!(appender.stored.progress.keyspaces[0].unread.in_round, expected);
+    }
 }

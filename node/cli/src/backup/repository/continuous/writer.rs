@@ -73,11 +73,13 @@ impl<'a> RepositoryWriter<'a> {
             resumption.leave_generations();
         }
         let now = clock.present()?;
+        resumption.leave_if_undone(&scope);
         let Resumption { mut current, mut next, .. } = resumption;
         scope.kind = resumption.scope;
         scope.keep_saved(&current.progress);
         if current.progress.complete_ms.is_none() {
-            for progress in generations::recent_progress(&repository).await? {
+            let first = current.progress.ancestry.first_generation;
+            for progress in generations::recent_progress(&repository, first).await? {
                 scope.keep_saved(&progress);
             }
         }
@@ -211,7 +213,7 @@ impl<'a> RepositoryWriter<'a> {
         let every = self.points.command.args.every;
         self.next.as_mut().unwrap_or(&mut self.current).check_newest().await?;
         Box::pin(self.replace_broken()).await?;
-        self.points.refresh_scope(&self.current.progress).await?;
+        self.refresh_scope().await?;
         let budget = RoundBudget::PerKeyspace(every.max(KEYSPACE_BUDGET_MIN));
         self.find_stalled();
         self.record_lineage();
@@ -225,8 +227,24 @@ impl<'a> RepositoryWriter<'a> {
             result = self.defer(result, turn)?;
         }
         self.switch_generation();
+        self.points.copier.recheck_empty(self.next.as_ref().unwrap_or(&self.current)).await;
         let expired = self.expire(every.saturating_sub(started.elapsed()).max(EXPIRY_BUDGET_MIN)).await;
         self.defer(result, expired)?.map(|()| every.saturating_sub(started.elapsed()))
+    }
+
+    /// Reads the scope again. After a rollback of the cluster, it gives up all that it knows of the keyspaces.
+    async fn refresh_scope(&mut self) -> Result<(), Failure> {
+        let scope = self.points.fetch_scope().await?;
+        if scope.undoes(&self.current.progress) {
+            self.current = self.next.take().as_ref().unwrap_or(&self.current).after_rollback(&scope);
+            let generation = self.current.stored.generation;
+            generations::warn_of_rollback(generation);
+            self.points.scope.saved.clear();
+            self.points.scope.denied.clear();
+            self.points.copier.restart(generation);
+            self.points.measured = generation;
+        }
+        self.points.adopt_scope(scope, &self.current.progress).map(drop)
     }
 
     /// Gives up the generations that have lost a segment.

@@ -174,6 +174,9 @@ pub fn choose(views: &[GenerationView], query: PointQuery) -> Result<Choice, NoC
             return Err(NoChoice::Doubtful { generation: leading.number, behind_ms });
         }
     }
+    // Before a rollback, an ID may have been another keyspace's.
+    let views =
+        views.get(views.partition_point(|view| view.number < leading.first_related())..).unwrap_or_default();
     let listed = leading.saved.iter().flat_map(|progress| &progress.keyspaces);
     let keyspaces = listed.map(|known| KeyspaceChoice {
         id: known.id,
@@ -291,6 +294,11 @@ pub fn end_ms(progress: &Progress) -> Option<u64> {
 }
 
 impl GenerationView {
+    /// The oldest generation that no rollback of the cluster separates from this one.
+    pub fn first_related(&self) -> u64 {
+        self.saved.as_ref().map_or(0, |progress| progress.ancestry.first_generation)
+    }
+
     /// Whether it had replaced the older generations by the requested time.
     pub fn is_complete_by(&self, before_ms: u64) -> bool {
         let complete_ms = self.saved.as_ref().and_then(|progress| progress.complete_ms);

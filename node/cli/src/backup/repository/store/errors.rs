@@ -3,6 +3,7 @@
 //! Invariant: a description has no credential and no control character. Of a server's reply it has only the
 //! code and the message, since the rest can quote the request with its session token.
 
+use object_store::client::HttpError;
 use object_store::{Error, RetryError};
 use reqwest::StatusCode;
 
@@ -16,6 +17,11 @@ const TOKEN_HEADER: &str = "x-amz-security-token";
 /// The status of the server's reply, if there was one.
 pub(super) fn status(error: &Error) -> Option<StatusCode> {
     failed_request(error)?.status()
+}
+
+/// Whether the body of a successful reply has broken off.
+pub(super) fn is_cut(error: &Error) -> bool {
+    failed_request(error).is_none() && anyhow::Chain::new(error).any(<dyn std::error::Error>::is::<HttpError>)
 }
 
 fn failed_request(error: &Error) -> Option<&RetryError> {

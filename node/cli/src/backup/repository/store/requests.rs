@@ -9,6 +9,8 @@ const TOKEN: &str = "the-session-token-of-the-test";
 /// The content of every put.
 const CONTENT: Bytes = Bytes::from_static(b"content");
 const EMPTY: &str = "<ListBucketResult></ListBucketResult>";
+/// A body that ends before its announced length.
+const CUT: &str = "<ListBucketResult>";
 const LISTED: &str = "<ListBucketResult><Contents><Key>shop/10/20</Key><Size>7</Size>\
                       <LastModified>2027-01-01T00:00:00Z</LastModified></Contents></ListBucketResult>";
 
@@ -31,7 +33,7 @@ async fn served(answer: impl Fn(&str) -> (u16, String) + Send + 'static) -> Stor
                 request.push(socket.read_u8().await.unwrap());
             }
             let (status, body) = answer(&String::from_utf8_lossy(&request).to_lowercase());
-            let length = body.len();
+            let length = if body == CUT { LISTED.len() } else { body.len() };
             let reply = format!(
                 "HTTP/1.1 {status} Status\r\netag: \"1\"\r\nlast-modified: Fri, 01 Jan 2027 00:00:00 GMT\r\n\
                  content-length: {length}\r\nconnection: close\r\n\r\n{body}"
@@ -145,4 +147,18 @@ async fn outage_is_outlasted_only_after_the_first_answer() {
     for _ in 0..2 {
         assert_eq!(store.sizes(&parent, |name| name.parse().ok()).await.unwrap(), BTreeMap::from([(20, 7)]));
     }
+}
+
+#[tokio::test]
+async fn listing_that_breaks_off_is_repeated_a_few_times() {
+    let requests = AtomicUsize::new(0);
+    let answer = move |_: &str| match requests.fetch_add(1, Ordering::Relaxed) {
+        1 | 3 => (200, LISTED.to_owned()),
+        _ => (200, CUT.to_owned()),
+    };
+    let store = served(answer).await;
+    let parent = Path::from("10");
+    store.directories(&parent, |_| Some(())).await.unwrap();
+    assert_eq!(store.sizes(&parent, |name| name.parse().ok()).await.unwrap(), BTreeMap::from([(20, 7)]));
+    assert_eq!(store.sizes(&parent, |_| None).await.unwrap_err().kind, FailureKind::Unreachable);
 }

@@ -60,6 +60,13 @@ pub(super) struct SelectedKeyspace {
     pub restored: Option<StoredPoint>,
 }
 
+impl SelectedKeyspace {
+    /// Identifies it among the parts, of which only some may have followed a rollback of the cluster.
+    pub fn identity(&self) -> (KeyspaceId, KeyspaceName) {
+        (self.id, self.definition.name.clone())
+    }
+}
+
 impl SelectionOptions {
     /// The time whose state the user expects.
     pub fn requested_ms(&self) -> u64 {
@@ -105,7 +112,8 @@ impl PartSelection {
         let Ok(choice) = &self.choice else { return Ok(false) };
         let leading = self.views.iter().filter(|view| view.number == choice.leading);
         let saved = leading.filter_map(|view| Some((view.number, view.saved.as_ref()?)));
-        let intact = self.views.iter().rev().flat_map(|view| {
+        let first = self.view(choice.leading).map_or(0, GenerationView::first_related);
+        let intact = self.views.iter().rev().filter(|view| view.number >= first).flat_map(|view| {
             [&view.intact_rounds, &view.intact_exacts].into_iter().flatten().map(|state| (view.number, state))
         });
         for (generation, state) in saved.chain(intact) {
@@ -203,18 +211,25 @@ impl PartSelection {
         (oldest_ms..keyspace.restored?.point.ended_ms).contains(&change.before_ms).then_some(change)
     }
 
-    /// Whether a keyspace's point has all that this part has saved of it for the requested time.
+    /// Whether a keyspace's point can lack acknowledged writes. A majority has those of a linearizable one.
+    pub fn has_unread(&self, keyspace: &SelectedKeyspace) -> bool {
+        !keyspace.definition.is_linearizable
+            && self.progress(keyspace).is_some_and(|known| known.unread.in_round)
+    }
+
+    /// Whether a keyspace's point has all of its keys in this part at the requested time.
     pub fn is_complete(&self, keyspace: &SelectedKeyspace) -> bool {
         keyspace.restored.is_some()
             && keyspace.choice.loss == Loss::Nothing
             && self.site_change(keyspace).is_none()
+            && !self.has_unread(keyspace)
     }
 
     /// A plan for each generation that is read, from the newest on.
     pub async fn plans(
         &mut self,
         options: &SelectionOptions,
-        is_complete: impl Fn(KeyspaceId) -> bool,
+        is_complete: impl Fn(&SelectedKeyspace) -> bool,
     ) -> Result<Vec<RestorePlan>, Failure> {
         let mut plans: BTreeMap<u64, RestorePlan> = BTreeMap::new();
         for keyspace in self.keyspaces(options) {
@@ -228,14 +243,15 @@ impl PartSelection {
                 index: plan.header.keyspaces.len(),
                 kind: keyspace.kind,
                 point,
-                is_complete: is_complete(keyspace.id),
+                is_complete: is_complete(&keyspace),
+                has_unread: self.has_unread(&keyspace),
                 site_changed_ms: self.site_change(&keyspace).map(|change| change.before_ms),
                 cluster_id: plan.header.cluster_id.clone(),
                 id: keyspace.id,
                 part: self.part(),
                 generation,
                 is_copied: self.progress(&keyspace).is_some_and(|known| known.is_copied),
-                age_ms: options.clock.now_ms().saturating_sub(point.started_ms),
+                selected_ms: options.clock.now_ms(),
                 lag_ms: options.requested_ms().saturating_sub(point.started_ms),
             };
             plan.keyspaces.insert(keyspace.id, planned);
@@ -289,7 +305,11 @@ impl PartSelection {
             return Ok(of_point);
         };
         let mut dropped = self.keyspaces(options);
-        dropped.retain(|keyspace| newest.follows_drop(keyspace.id));
+        let is_undone = self.leading().is_some_and(|(generation, _)| newest.undoes(generation));
+        dropped.retain(|keyspace| {
+            newest.follows_drop(keyspace.id)
+                || (is_undone && !newest.has(keyspace.id, &keyspace.definition.name))
+        });
         let mut rules = newest.rules.clone();
         let access = self.leading().and_then(|(generation, state)| Some((generation, state.access?.segment)));
         if let Some((generation, segment)) = access.filter(|_| !dropped.is_empty()) {
@@ -300,6 +320,9 @@ impl PartSelection {
                 SegmentRules::at(&repository, listing, segment, &options.identities, on_damage).await?;
             let earlier = earlier.map_or(of_point, |earlier| earlier.rules);
             for name in dropped.iter().map(|keyspace| &keyspace.definition.name) {
+                if is_undone {
+                    rules.restrict_again(name, &earlier);
+                }
                 if newest.covers(name) {
                     rules.keep_replaced(name, &earlier);
                 } else {

@@ -4,6 +4,7 @@ use crate::backup::format::BackupHeader;
 use crate::backup::repository::search::Damage;
 use crate::backup::repository::{AgeIdentity, Generation, Point, Preamble, Repository, SegmentKind};
 use crate::bulk::saved::BackupPart;
+use crate::clock::CLOCK_ERROR_MS_MAX;
 use crate::output;
 use anser_client::KeyspaceName;
 use anser_model::KeyspaceId;
@@ -38,6 +39,8 @@ pub struct KeyspacePoint {
     pub point: Point,
     /// Whether the restore has all that was saved of the keyspace for the requested time, in every part.
     pub is_complete: bool,
+    /// Whether it is incomplete because its writer could not read some replicas or hints.
+    pub has_unread: bool,
     /// The end of the last round before a change of the data centre that makes the point incomplete.
     pub site_changed_ms: Option<u64>,
     pub cluster_id: String,
@@ -46,10 +49,15 @@ pub struct KeyspacePoint {
     pub(super) generation: u64,
     /// Whether the keyspace has no feed, so that its point is a full copy.
     pub(super) is_copied: bool,
-    /// The time from the point's start to its selection. Writes of that period may be missing.
-    pub(super) age_ms: u64,
+    /// The nodes' time at its selection. The writes since the point's start may be missing.
+    pub(super) selected_ms: u64,
     /// The time from the point's start to the requested time.
     pub(super) lag_ms: u64,
+}
+
+/// Whether a wrong clock has dated a point ahead.
+pub(super) fn is_future(point: Point, now_ms: u64) -> bool {
+    point.ended_ms > now_ms.saturating_add(CLOCK_ERROR_MS_MAX)
 }
 
 impl RestorePlan {
@@ -85,6 +93,10 @@ impl KeyspacePoint {
         )
     }
 
+    fn age_ms(&self) -> u64 {
+        self.selected_ms.saturating_sub(self.point.started_ms)
+    }
+
     /// The output of `--json`.
     pub fn json(&self) -> Value {
         json!({
@@ -96,7 +108,7 @@ impl KeyspacePoint {
             "segment": self.point.last_segment,
             "started_ms": self.point.started_ms,
             "ended_ms": self.point.ended_ms,
-            "age_ms": self.age_ms,
+            "age_ms": self.age_ms(),
             "complete": self.is_complete,
             "copied": self.is_copied,
         })
@@ -125,8 +137,12 @@ impl KeyspacePoint {
         };
         let kind = if self.is_copied { "copy without a feed" } else { kind };
         let part = if self.part == BackupPart::ALL { String::new() } else { format!(", part {}", self.part) };
-        let age = HumanDuration(Duration::from_millis(self.age_ms));
+        let age = match HumanDuration(Duration::from_millis(self.age_ms())) {
+            _ if is_future(self.point, self.selected_ms) => "dated in the future".to_owned(),
+            age if self.is_copied => format!("{age} old and without the writes since"),
+            age => format!("{age} old"),
+        };
         let time = output::utc_ms(self.point.ended_ms);
-        format!("keyspace {}{part}: {kind} of {time}, {age} old, {consistency}", self.name)
+        format!("keyspace {}{part}: {kind} of {time}, {age}, {consistency}", self.name)
     }
 }

@@ -146,6 +146,16 @@ impl SegmentRules {
         !self.progress.existing.contains(&id) && self.progress.keyspaces.iter().all(|known| known.id != id)
     }
 
+    /// Whether the cluster was rolled back between this generation and these rules.
+    pub fn undoes(&self, generation: u64) -> bool {
+        generation < self.progress.ancestry.first_generation
+    }
+
+    /// Whether the segment lists a keyspace with this ID and this name.
+    pub fn has(&self, id: KeyspaceId, name: &KeyspaceName) -> bool {
+        self.progress.keyspaces.iter().zip(&self.names).any(|(known, other)| known.id == id && other == name)
+    }
+
     /// Whether these rules know a keyspace of this name.
     pub fn covers(&self, name: &KeyspaceName) -> bool {
         self.names.contains(name) || !self.rules.grants_of(name).is_empty()

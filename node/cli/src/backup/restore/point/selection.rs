@@ -14,7 +14,7 @@ use crate::bulk::saved::BackupPart;
 use crate::clock::NodesClock;
 use crate::failure::Failure;
 use crate::output;
-use anser_model::KeyspaceId;
+use anser_model::{KeyspaceId, KeyspaceName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -112,7 +112,7 @@ impl PointSelection {
         let mut points = Vec::new();
         let mut rules = Some(self.rules.clone());
         for part in &mut self.parts {
-            for plan in part.plans(&self.options, |id| complete.contains(&id)).await? {
+            for plan in part.plans(&self.options, |keyspace| complete.contains(&keyspace.identity())).await? {
                 let plan = Arc::new(plan);
                 match OpenedPoint::verify(Arc::clone(&plan), self.options.scratch.clone()).await {
                     Ok(point) => {
@@ -134,11 +134,11 @@ impl PointSelection {
     }
 
     /// The keyspaces that get all that was saved for the requested time, in every part of the repository.
-    fn complete_keyspaces(&self) -> BTreeSet<KeyspaceId> {
-        let mut counts: BTreeMap<KeyspaceId, u16> = BTreeMap::new();
+    fn complete_keyspaces(&self) -> BTreeSet<(KeyspaceId, KeyspaceName)> {
+        let mut counts: BTreeMap<(KeyspaceId, KeyspaceName), u16> = BTreeMap::new();
         for part in &self.parts {
             for keyspace in part.keyspaces(&self.options).iter().filter(|it| part.is_complete(it)) {
-                *counts.entry(keyspace.id).or_default() += 1;
+                *counts.entry(keyspace.identity()).or_default() += 1;
             }
         }
         counts.retain(|_, count| self.parts.iter().all(|part| part.part().count == *count));

@@ -2,6 +2,8 @@
 
 mod absences;
 mod access;
+mod notices;
+mod rollbacks;
 mod shortfalls;
 
 use super::events::{EventEffect, EventOrder, EventPlace, PointEvent};
@@ -35,6 +37,7 @@ struct History {
     saves_access: bool,
     /// The name of the keyspace, if it does not follow from the ID.
     name: Option<&'static str>,
+    mode: Mode,
 }
 
 fn key(name: &'static str) -> Key {
@@ -78,7 +81,7 @@ fn encode(items: Vec<SegmentItem>, history: &History) -> Vec<u8> {
     let definition = |known: &KeyspaceProgress| {
         let name = history.name.map_or_else(|| format!("db{}", known.id.0), str::to_owned);
         let name = KeyspaceName::new(name).unwrap();
-        SavedKeyspace::new(&Keyspace { name, ..Keyspace::first() }, Mode::Linearizable)
+        SavedKeyspace::new(&Keyspace { name, ..Keyspace::first() }, history.mode)
     };
     let (mut encoder, mut body) = BackupEncoder::start(BackupHeader {
         started_at_ms: 0,
@@ -122,6 +125,7 @@ impl History {
             access: AccessList::default(),
             saves_access: true,
             name: None,
+            mode: Mode::Linearizable,
         }
     }
 

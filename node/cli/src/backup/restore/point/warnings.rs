@@ -1,14 +1,16 @@
 //! The warnings that precede a restore's first write. None of them changes its exit status.
 
 use super::part::{PartSelection, SelectedKeyspace, SelectionOptions};
+use super::plan::is_future;
 use super::segments::header_of;
 use crate::backup::repository::search::{Loss, last_point};
 use crate::backup::repository::{GAP_MS_MIN, SiteChange};
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
 use crate::output;
-use anser_model::KeyspaceId;
+use anser_model::{KeyspaceId, KeyspaceName};
 use indicatif::HumanDuration;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Not a refusal, since the writer's clock may have been ahead.
@@ -52,6 +54,8 @@ pub(super) fn of_points(part: &PartSelection, options: &SelectionOptions) -> Vec
         let reasons = [
             gap(part, &keyspace, requested_ms),
             site_change(part, &keyspace),
+            unread(part, &keyspace),
+            future(&keyspace, options.clock.now_ms()),
             overlap(&keyspace),
             expiry(part, &keyspace),
         ];
@@ -86,6 +90,22 @@ fn site_change(part: &PartSelection, keyspace: &SelectedKeyspace) -> Option<Stri
     ))
 }
 
+fn unread(part: &PartSelection, keyspace: &SelectedKeyspace) -> Option<String> {
+    let reason =
+        "some replicas or hints were not read for its point; writes that reached only those are missing";
+    part.has_unread(keyspace).then(|| reason.to_owned())
+}
+
+fn future(keyspace: &SelectedKeyspace, now_ms: u64) -> Option<String> {
+    let point = keyspace.restored?.point;
+    is_future(point, now_ms).then(|| {
+        format!(
+            "its point is dated {}, which is in the future, so its true age is unknown; check the clocks",
+            output::utc_ms(point.ended_ms)
+        )
+    })
+}
+
 fn overlap(keyspace: &SelectedKeyspace) -> Option<String> {
     let Loss::OverlappingPoints(generation) = keyspace.choice.loss else { return None };
     Some(format!(
@@ -115,7 +135,7 @@ pub(super) async fn of_omitted(part: &mut PartSelection, options: &SelectionOpti
             "warning: the repository omits keyspaces whose names cannot be read: {failure}"
         ));
     }
-    if let Err(failure) = of_earlier(part, options).await {
+    if let Err(failure) = of_earlier(part, options, |line| output::note(&line)).await {
         output::note(&format!("warning: older generations may have other keyspaces: {failure}"));
     }
 }
@@ -137,11 +157,22 @@ async fn of_unsaved(part: &mut PartSelection, options: &SelectionOptions) -> Res
 }
 
 /// Names the keyspaces with which only earlier generations end.
-async fn of_earlier(part: &mut PartSelection, options: &SelectionOptions) -> Result<(), Failure> {
+pub(super) async fn of_earlier(
+    part: &mut PartSelection,
+    options: &SelectionOptions,
+    mut warn: impl FnMut(String),
+) -> Result<(), Failure> {
     let Some((leading, state)) = part.leading() else { return Ok(()) };
     let mut seen: Vec<KeyspaceId> = state.keyspaces.iter().map(|known| known.id).collect();
+    let mut first_related = state.ancestry.first_generation;
+    let mut names: BTreeSet<KeyspaceName> = part.definitions().flatten().map(|it| it.name.clone()).collect();
     for view in part.views.iter().rev().filter(|view| view.number < leading) {
         let generation = view.number;
+        // Before a rollback, the same IDs may have had other names.
+        if generation < first_related {
+            seen.clear();
+            first_related = view.first_related();
+        }
         part.survey.first_damage(generation)?;
         let Some(state) = &view.intact_rounds else { continue };
         let mut omitted = state.saved_ids();
@@ -152,8 +183,8 @@ async fn of_earlier(part: &mut PartSelection, options: &SelectionOptions) -> Res
         let header = header_of(&segment, &options.identities).await?;
         for (saved, known) in header.keyspaces.iter().zip(&state.keyspaces) {
             let name = &saved.name;
-            if omitted.contains(&known.id) && options.selects(name) {
-                output::note(&format!(
+            if omitted.contains(&known.id) && options.selects(name) && names.insert(name.clone()) {
+                warn(format!(
                     "warning: this point omits keyspace {name} of generation {generation}; restore that with \
                      --keyspace {name} --before {}",
                     output::utc_ms(point.ended_ms)

@@ -25,13 +25,14 @@ impl Appender {
         Err(Failure::new(FailureKind::Conflict, line))
     }
 
-    /// Whether a stored segment is missing, with a warning if so. Unless `lists` is set, it checks only the
-    /// first and the newest.
+    /// Whether a stored segment is lost, with a warning if so. Unless `lists` is set, it checks only that the
+    /// first and the newest exist.
     pub async fn is_broken(&self, lists: bool) -> Result<bool, Failure> {
         let Preamble { generation, number, .. } = self.stored;
         let is_whole = if lists {
             let listed = self.repository.generation(generation).await?;
             (1..=number).all(|segment| listed.segments.contains_key(&segment))
+                && self.repository.check_first_copy(&listed, &self.stored.progress).await.is_ok()
         } else {
             number == 0
                 || (self.repository.has(generation, 1).await?

@@ -36,6 +36,7 @@ impl Appender {
         self.progress.scope = scope.kind;
         self.progress.ring_version = Some(scope.ring_version);
         self.progress.existing.clone_from(&scope.existing);
+        self.progress.ancestry.advance(&scope.ancestry);
         let earlier = mem::take(&mut self.progress.keyspaces);
         for &id in &scope.ids {
             let is_copied = scope.is_copied(id);
@@ -96,6 +97,14 @@ impl Appender {
         Some(known.site_change.insert(SiteChange { from, before_ms }).clone())
     }
 
+    /// Records whether the keyspaces that are being read can lack the writes of some nodes (I-591).
+    pub fn note_unread(&mut self, has_unread: bool) {
+        self.has_unread = has_unread;
+        for known in &mut self.progress.keyspaces {
+            known.unread.since_round |= has_unread;
+        }
+    }
+
     /// The index of a keyspace, if it is still copied.
     pub fn index_of_copy(&self, id: KeyspaceId) -> Option<usize> {
         self.progress.keyspaces.iter().position(|known| known.id == id && known.is_copied)
@@ -109,6 +118,7 @@ impl Appender {
             found.ok_or_else(|| Failure::bug("a copied keyspace is not in the header"))?;
         known.is_read = false;
         known.behind_since = Some(start);
+        known.unread.since_round = self.has_unread;
         Ok((known.id, definition.clone()))
     }
 
@@ -132,6 +142,7 @@ impl Appender {
         }
         if let Some(known) = self.progress.keyspaces.get_mut(keyspace) {
             known.is_read = true;
+            known.unread.since_round |= !omissions.unread_nodes.is_empty();
         }
     }
 

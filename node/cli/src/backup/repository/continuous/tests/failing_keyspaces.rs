@@ -31,7 +31,7 @@ async fn keyspace_without_its_feed_ages_across_generations() {
     repository.delete(1, 2).await.unwrap();
     for _ in 0..2 {
         let mut scope = without_feed();
-        for progress in recent_progress(&repository).await.unwrap() {
+        for progress in recent_progress(&repository, 0).await.unwrap() {
             scope.keep_saved(&progress);
         }
         appender = appender.successor(&scope);

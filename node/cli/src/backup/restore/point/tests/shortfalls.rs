@@ -246,7 +246,7 @@ async fn duration_and_age_follow_the_clock_of_the_nodes() {
     let verified = args.select(history.url(), request).await.unwrap().verify(clock).await.unwrap();
     let point = verified.points[0].keyspaces().remove(0);
     assert_eq!(point.point.ended_ms, 2);
-    assert!(point.age_ms <= clock.now_ms());
+    assert!(point.selected_ms <= clock.now_ms());
 }
 
 #[tokio::test]
