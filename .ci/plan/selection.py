@@ -7,9 +7,11 @@ from dataclasses import dataclass, field
 
 from workspace import CLUSTER_TESTS, TEST_KIT, Workspace
 
-LANGUAGE_CHECKS = frozenset({"python", "shell", "sentinel", "mutations", "console", "alerts", "site", "helm"})
+LANGUAGE_CHECKS = frozenset(
+    {"python", "shell", "sentinel", "mutations", "console", "javascript", "alerts", "site", "helm"}
+)
 # The scripts that run the binary.
-SCRIPT_CHECKS = frozenset({"torture", "redis", "manual"})
+SCRIPT_CHECKS = frozenset({"torture", "redis", "manual", "clients"})
 CHECKS = LANGUAGE_CHECKS | SCRIPT_CHECKS | {"format", "clippy", "rustdoc", "tests"}
 
 # Cargo itself skips the unaffected crates in the lints and in rustdoc.
@@ -73,6 +75,7 @@ DIRECTORIES = {
     "deploy/prometheus/": Impact(frozenset({"alerts", "helm"})),
     "deploy/site/": Impact(frozenset({"site"})),
     "node/console/": Impact(RUST_CHECKS | {"console"}, package="anser-node"),
+    "tests/clients/": Impact(frozenset({"javascript", "clients"})),
     "tests/cluster/": Impact(RUST_CHECKS, test_binaries=(CLUSTER_TESTS,)),
     "tests/mutations/": Impact(frozenset({"python", "mutations"})),
     "tests/budgets/": Impact(RUST_CHECKS, test_binaries=("anser/budgets",)),
@@ -84,6 +87,8 @@ DIRECTORIES = {
     "tests/shell/": Impact(RUST_CHECKS, test_binaries=("anser/shell",)),
     "tests/smoke/": Impact(RUST_CHECKS, test_binaries=("anser/smoke",)),
     "tests/tidy": Impact(RUST_CHECKS, test_binaries=(TIDY_TESTS,)),
+    "wire/javascript/": Impact(frozenset({"javascript", "clients"})),
+    "wire/python/": Impact(frozenset({"python", "clients"})),
 }
 
 

@@ -81,6 +81,18 @@ class Changes(unittest.TestCase):
         self.assertLessEqual(SCRIPT_CHECKS | {"python"}, plan.checks)
         self.assertFalse(plan.checks & {"clippy", "tests"})
 
+    def test_clients_select_their_lints_and_tests_but_no_rust(self) -> None:
+        lints = {
+            "wire/python/src/anser/retries.py": "python",
+            "wire/python/src/anser/py.typed": "python",
+            "wire/javascript/src/retries.js": "javascript",
+            "tests/clients/cart.js": "javascript",
+        }
+        for path, lint in lints.items():
+            with self.subTest(path):
+                self.assertLessEqual({lint, "clients"}, plan_of(path).checks)
+                self.assertFalse(plan_of(path).checks & {"clippy", "tests"})
+
     def test_budgets_and_their_library_select_the_check_of_python(self) -> None:
         for path in ["benches/budgets/budgets.toml", "benches/budgets/preload.c"]:
             with self.subTest(path):

@@ -1,0 +1,272 @@
+"""Tests the Python and JavaScript clients against real nodes. JavaScript runs on both Node.js and Deno.
+
+- `tls`: a profile with a client certificate, and the verification of the node.
+- `api`: each operation, failover, lost replies and the syntax of profiles.
+- `cart`: six writers of each runtime add to one cart, while nodes are killed and a site is stopped. No
+  acknowledged item may be lost, and a watch and a feed must end at the final state.
+
+It needs `pip install ./wire/python`, Node.js 20, Deno and openssl.
+"""
+
+import json
+import os
+import select
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
+from pathlib import Path
+from unittest.mock import patch
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+sys.path += [str(ROOT / "tests/kit"), str(ROOT / "tests/redis")]
+import processes  # noqa: E402
+import servers  # noqa: E402
+
+WRITERS = 6
+# The number of items that each writer must add in each phase of the faults.
+ITEMS_PER_PHASE = 2
+WITHIN_S = 180
+# Offsets from the first port.
+CLOSED_PORT = 10
+LOSSY_PORT = 11
+TLS_CLUSTER_PORT = 12
+TLS_API_PORT = 14
+SPARE_PORT = 15
+KEYSPACES = {
+    "carts": "--read local_one --write local_one --feed 1h --grouped",
+    "bank": "--mode linearizable --grouped --feed 1h",
+}
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+
+
+def read_cart(port: int, key: str) -> set[str]:
+    """Returns the union of the siblings on all replicas. It does not use the clients under test."""
+    body = json.dumps({"operations": [{"op": "get", "key": key}]}).encode()
+    url = f"http://127.0.0.1:{port}/v1/batch/carts?consistency=all&timeout=10s"
+    with OPENER.open(url, body, WITHIN_S) as response:
+        [result] = json.load(response)["results"]
+    if result["status"] >= 500:
+        raise ConnectionError(result["detail"])
+    versions = [result] if result["status"] == 200 else result.get("versions", [])
+    return {item for version in versions for item in json.loads(version["value"])}
+
+
+@contextmanager
+def lossy_proxy(port: int, node_port: int) -> Iterator[None]:
+    """Forwards each request to a node, and closes the connection instead of passing on the response."""
+
+    def forward(client: socket.socket) -> None:
+        with suppress(OSError), client, socket.create_connection(("127.0.0.1", node_port)) as node:
+            while select.select([client, node], [], [], WITHIN_S)[0] == [client]:
+                if not (data := client.recv(65536)):
+                    return
+                node.sendall(data)
+
+    def serve() -> None:
+        with suppress(OSError):
+            while True:
+                threading.Thread(target=forward, args=[listener.accept()[0]], daemon=True).start()
+
+    with socket.create_server(("127.0.0.1", port)) as listener:
+        threading.Thread(target=serve, daemon=True).start()
+        yield
+
+
+@contextmanager
+def tls_cluster(binary: Path, root: Path, base: int) -> Iterator[dict[str, str]]:
+    """Runs one node whose API needs a client certificate. Yields the variables for the tests."""
+    cert = root / "api.pem"
+    key = root / "api.key"
+    request = "req -x509 -newkey ed25519 -nodes -subj /CN=api -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run(
+        ["openssl", *request.split(), "-out", cert, "-keyout", key], check=True, capture_output=True
+    )
+    settings = {
+        "ANSER_LISTEN_API": f"127.0.0.1:{base + TLS_API_PORT}",
+        "ANSER_REDIS_CERT": str(cert),
+        "ANSER_REDIS_KEY": str(key),
+    }
+    options = ["--nodes", "1", "--port", str(base + TLS_CLUSTER_PORT)]
+    with ExitStack() as stack:
+        with patch.dict(os.environ, settings):
+            description = stack.enter_context(processes.dev_cluster(binary, root / "tls", *options))
+        yield {
+            "TLS_PROFILE": description["profile"],
+            "TLS_PORT": str(base + TLS_API_PORT),
+            "TLS_CA": str(cert),
+        }
+
+
+@contextmanager
+def cluster_of_two_sites(binary: Path, root: Path, base: int) -> Iterator[servers.Cluster]:
+    options = ["--dcs", "2", "--nodes", "2", "--port", str(base)]
+    with processes.dev_cluster(binary, root / "cluster", *options) as description:
+        names = [node["node"] for node in description["nodes"]]
+        cluster = servers.Cluster(binary, root / "cluster", base, names)
+        for name, properties in KEYSPACES.items():
+            cluster.run("keyspace", "create", name, "--replicas", "2", *properties.split())
+        for port in cluster.ports:
+            for name in KEYSPACES:
+                url = f"http://127.0.0.1:{port + 1}/v1/feed/{name}"
+                servers.wait_for(f"{url} serves", partial(has_feed, url))
+        with patch.dict(os.environ, ANSER_PROFILE=description["profile"]):
+            yield cluster
+
+
+def has_feed(url: str) -> bool:
+    with OPENER.open(url, b'{"cursor":"now"}', WITHIN_S):
+        return True
+
+
+def run_tests(runtimes: dict[str, list[str]], module: str, variables: dict[str, str]) -> None:
+    """The runtimes share a cluster, so each has a name for its keys."""
+    for name, command in runtimes.items():
+        script = HERE / (module + (".py" if name == "python" else ".js"))
+        command = [word.replace("{mode}", "test") for word in command]
+        environment = os.environ | variables | {"RUNTIME": name}
+        done = subprocess.run(
+            [*command, script], env=environment, capture_output=True, text=True, timeout=WITHIN_S
+        )
+        assert done.returncode == 0, f"{module} failed on {name}:\n{done.stdout}{done.stderr}"
+        print(f"{module}: {name} passed", flush=True)
+
+
+class Shopper:
+    """A process of `cart.py` or `cart.js`, and what it has reported."""
+
+    def __init__(self, name: str, command: list[str]) -> None:
+        self.name = name
+        self.key = f"{{{name}}}cart"
+        self.added: list[str] = []
+        # The latest items of each follower. `stopped` appears when the writers have stopped.
+        self.views: dict[str, set[str]] = {}
+        script = HERE / ("cart.py" if name == "python" else "cart.js")
+        words = [*(word.replace("{mode}", "run") for word in command), str(script), name]
+        self.process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        threading.Thread(target=self.read_reports, daemon=True).start()
+
+    def read_reports(self) -> None:
+        assert self.process.stdout
+        for line in self.process.stdout:
+            kind, items = json.loads(line)
+            if kind == "added":
+                self.added += items
+            else:
+                self.views[kind] = set(items)
+
+    def wait_for(self, what: str, condition: Callable[[], bool]) -> None:
+        def holds() -> bool:
+            assert self.process.poll() is None, f"{self.name} has ended before {what}"
+            return condition()
+
+        servers.wait_for(f"{self.name}: {what}", holds, WITHIN_S)
+
+    def wait_for_items(self, start: int) -> None:
+        def has_enough() -> bool:
+            counts = Counter(item.partition("-")[0] for item in self.added[start:])
+            return len(counts) == WRITERS and min(counts.values()) >= ITEMS_PER_PHASE
+
+        self.wait_for("each writer has added items", has_enough)
+
+    def stop_writers(self) -> None:
+        assert self.process.stdin
+        self.process.stdin.close()
+
+    def check(self, port: int) -> None:
+        self.wait_for("the writers have stopped", lambda: "stopped" in self.views)
+        self.wait_for("the cart has every item", lambda: read_cart(port, self.key) >= set(self.added))
+        for view in ("watch", "range", "feed"):
+            self.wait_for(f"the {view} has the final state", partial(self.is_final, view, port))
+        print(f"cart: {self.name} kept all {len(self.added)} items", flush=True)
+
+    def is_final(self, view: str, port: int) -> bool:
+        return self.views.get(view) == read_cart(port, self.key)
+
+
+@contextmanager
+def stopped(cluster: servers.Cluster, nodes: list[int]) -> Iterator[None]:
+    with ExitStack() as stack:
+        for pid in map(cluster.pid, nodes):
+            os.kill(pid, signal.SIGSTOP)
+            stack.callback(os.kill, pid, signal.SIGCONT)
+        yield
+
+
+def run_carts(runtimes: dict[str, list[str]], cluster: servers.Cluster) -> None:
+    def wait_for_items() -> None:
+        starts = [len(shopper.added) for shopper in shoppers]
+        for shopper, start in zip(shoppers, starts, strict=True):
+            shopper.wait_for_items(start)
+
+    with ExitStack() as stack:
+        shoppers = []
+        for name, command in runtimes.items():
+            shoppers.append(Shopper(name, command))
+            stack.callback(processes.kill, shoppers[-1].process)
+        wait_for_items()
+        # The followers start at the first node, and so move to the site that is then stopped.
+        for node in (0, 1):
+            pid = cluster.kill(node)
+            wait_for_items()
+            cluster.wait_restarted(node, pid, servers.DATABASES["available"])
+        with stopped(cluster, [2, 3]):
+            wait_for_items()
+        wait_for_items()
+        for shopper in shoppers:
+            shopper.stop_writers()
+        for shopper in shoppers:
+            shopper.check(cluster.ports[0] + 1)
+
+
+def main() -> None:
+    parser = servers.arguments(__doc__)
+    parser.add_argument("--deno", default=str(ROOT / "target/deno/bin/deno"))
+    parser.add_argument("--node", default=str(ROOT / "target/node/bin/node"))
+    parser.add_argument("--port", type=int, help="the first of 20 free ports")
+    parser.add_argument("--only", nargs="+", choices=["tls", "api", "cart"], default=["tls", "api", "cart"])
+    arguments = parser.parse_args()
+    binary = arguments.anser.resolve()
+    base = arguments.port or servers.free_ports()
+    permissions = ["--allow-net=127.0.0.1", "--allow-read", "--allow-write", "--allow-env", "--allow-sys"]
+    runtimes = {
+        "python": [sys.executable, "-B"],
+        "node": [arguments.node],
+        "deno": [arguments.deno, "{mode}", "--quiet", "--no-check", *permissions],
+    }
+    started = time.monotonic()
+    with tempfile.TemporaryDirectory() as directory:
+        root = Path(directory)
+        os.environ |= {"DENO_DIR": str(root / "deno"), "DENO_NO_UPDATE_CHECK": "1"}
+        os.environ |= {"no_proxy": "127.0.0.1", "NO_PROXY": "127.0.0.1"}
+        if "tls" in arguments.only:
+            with tls_cluster(binary, root, base) as variables:
+                run_tests(runtimes, "tls_test", variables)
+        if arguments.only != ["tls"]:
+            with (
+                cluster_of_two_sites(binary, root, base) as cluster,
+                lossy_proxy(base + LOSSY_PORT, base + 1),
+            ):
+                if "api" in arguments.only:
+                    variables = {
+                        "CLOSED_URL": f"http://127.0.0.1:{base + CLOSED_PORT}",
+                        "LOSSY_URL": f"http://127.0.0.1:{base + LOSSY_PORT}",
+                        "SPARE_PORT": str(base + SPARE_PORT),
+                    }
+                    run_tests(runtimes, "api_test", variables)
+                if "cart" in arguments.only:
+                    run_carts(runtimes, cluster)
+    print(f"passed in {time.monotonic() - started:.0f} s")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,55 @@
+// The errors of requests. A write that throws has either `Failed`, or an `UnknownOutcome`.
+
+/** @typedef {{status?: number, type?: string, detail?: string, revision?: string, operation?: number}} Problem */
+
+const TYPE_PREFIX = "urn:anser:problem:";
+
+/** A request did not succeed. The fields are undefined unless a response has supplied them. */
+export class AnserError extends Error {
+  /**
+   * @param {string} message
+   * @param {Problem} [problem]
+   */
+  constructor(message, problem = {}) {
+    super(message);
+    this.name = new.target.name;
+    this.status = problem.status;
+    /** The cause, such as `unknown-keyspace`. */
+    this.type = problem.type?.replace(TYPE_PREFIX, "");
+    /** The key's current revision, after a failed condition. */
+    this.revision = problem.revision;
+    /** The position of the operation that has failed a whole batch. */
+    this.operation = problem.operation;
+  }
+}
+
+/** The request had no effect, and never will. */
+export class Failed extends AnserError {}
+
+/** No node could serve the request. It is safe to repeat later. */
+export class Unavailable extends Failed {}
+
+/** The key does not have the required revision. */
+export class ConditionFailed extends Failed {}
+
+/** The key has siblings, and its keyspace handle has no resolver. */
+export class Conflict extends Failed {}
+
+/** The write may have been applied, or may still be. */
+export class UnknownOutcome extends AnserError {}
+
+/**
+ * Classifies an error response. One without a type is a proxy's, which may have forwarded the request.
+ * @param {Problem & {status: number}} problem
+ * @param {boolean} isWrite
+ * @returns {AnserError}
+ */
+export function fromProblem(problem, isWrite) {
+  const { status, type, detail = `HTTP status ${status}` } = problem;
+  if (status === 408 || status === 503) return new Unavailable(detail, problem);
+  if (status === 504 || (status >= 500 && type === undefined)) {
+    return isWrite ? new UnknownOutcome(detail, problem) : new Unavailable(detail, problem);
+  }
+  if (status === 412) return new ConditionFailed(detail, problem);
+  return new Failed(detail, problem);
+}

@@ -1,0 +1,117 @@
+// One HTTP exchange with one node. Not `fetch`, since that takes no client certificate in Node.js, does not
+// tell whether a request was sent, and removes the keys `.` and `..` from a path.
+
+import { Buffer } from "node:buffer";
+import http from "node:http";
+import https from "node:https";
+
+/** @import { Cluster } from "./profiles.js" */
+
+/**
+ * @typedef {object} Exchange
+ * @property {string} method
+ * @property {string} path
+ * @property {Record<string, string>} headers
+ * @property {Uint8Array} [body]
+ * @property {number} silenceMaxMs
+ * @property {AbortSignal} [signal]
+ */
+
+/** @typedef {{status: number, headers: http.IncomingHttpHeaders, chunks: AsyncIterable<Buffer>}} Response */
+
+const CONNECT_WITHIN_MS = 2000;
+/** Idle connections expire long before the node closes them. */
+const POOL = { keepAlive: true, maxSockets: 1024, maxFreeSockets: 64, timeout: 5000 };
+
+/** No connection was made, so the request cannot have had an effect. */
+export class NotSent extends Error {}
+
+export class Transport {
+  #plain = new http.Agent(POOL);
+  #secure;
+  #isClosed = false;
+
+  /** @param {Cluster["tls"]} tls */
+  constructor(tls) {
+    this.#secure = new https.Agent({ ...POOL, ...tls });
+  }
+
+  get isClosed() {
+    return this.#isClosed;
+  }
+
+  /**
+   * Returns the response once its head has arrived.
+   * @param {URL} node
+   * @param {Exchange} exchange
+   * @returns {Promise<Response>}
+   */
+  send(node, { method, path, headers, body, silenceMaxMs, signal }) {
+    const isSecure = node.protocol === "https:";
+    const agent = isSecure ? this.#secure : this.#plain;
+    const request = (isSecure ? https : http).request(node, { method, path, headers, agent, signal });
+    return new Promise((resolve, reject) => {
+      let isSent = false;
+      /** @param {Error} error */
+      const fail = (error) => {
+        clearTimeout(timer);
+        reject(isSent ? error : new NotSent(error.message || String(error), { cause: error }));
+        request.destroy();
+      };
+      // Not `request.setTimeout`, since Deno ignores that on a reused connection.
+      const giveUp = () => fail(new Error("timed out"));
+      let timer = setTimeout(giveUp, CONNECT_WITHIN_MS);
+      // The request is held back until there is a connection, so that `isSent` is exact.
+      const start = () => {
+        if (request.destroyed) return;
+        clearTimeout(timer);
+        timer = setTimeout(giveUp, silenceMaxMs);
+        isSent = true;
+        request.end(body);
+      };
+      request.on("error", fail);
+      request.on("socket", (socket) => {
+        if (socket.connecting) socket.once(isSecure ? "secureConnect" : "connect", start);
+        else start();
+      });
+      request.on("response", (response) => {
+        clearTimeout(timer);
+        const { statusCode: status = 0, headers } = response;
+        resolve({ status, headers, chunks: chunksOf(response, silenceMaxMs) });
+      });
+    });
+  }
+
+  close() {
+    this.#isClosed = true;
+    this.#plain.destroy();
+    this.#secure.destroy();
+  }
+}
+
+/** @param {Response} response */
+export async function readBody(response) {
+  const chunks = [];
+  for await (const chunk of response.chunks) chunks.push(chunk);
+  return Buffer.concat(chunks);
+}
+
+/**
+ * Only the waits for the node count as silence, and not those for the consumer.
+ * @param {http.IncomingMessage} response
+ * @param {number} silenceMaxMs
+ */
+async function* chunksOf(response, silenceMaxMs) {
+  const giveUp = () => response.destroy(new Error("timed out"));
+  let timer = setTimeout(giveUp, silenceMaxMs);
+  try {
+    for await (const chunk of response) {
+      clearTimeout(timer);
+      yield chunk;
+      timer = setTimeout(giveUp, silenceMaxMs);
+    }
+  } finally {
+    clearTimeout(timer);
+  }
+  if (!response.complete) throw new Error("the response is incomplete");
+}

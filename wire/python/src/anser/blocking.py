@@ -1,0 +1,100 @@
+"""The synchronous client, which carries out the effects of the operations."""
+
+import time
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack
+from functools import wraps
+from typing import Generic, ParamSpec, Self
+
+import httpx
+
+from .effects import Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
+from .operations import Level, Operations
+from .profiles import Cluster
+from .retries import POOL_LIMITS, RETRY_FOR_DEFAULT_S, TIMEOUT_DEFAULT_S, Nodes
+from .values import Codec, Resolver, T
+
+P = ParamSpec("P")
+
+
+class Keyspace(Generic[T]):
+    """A keyspace whose values have the type `T`. `Operations` describes the methods."""
+
+    def __init__(self, client: "Client", operations: Operations[T]) -> None:
+        self.get = client._call(operations.get)
+        self.read = client._call(operations.read)
+        self.put = client._call(operations.put)
+        self.delete = client._call(operations.delete)
+        self.update = client._call(operations.update)
+        self.batch = client._call(operations.batch)
+        self.range = client._stream(operations.range)
+        self.watch = client._stream(operations.watch)
+        self.watch_range = client._stream(operations.watch_range)
+        self.feed = client._stream(operations.feed)
+
+
+class Client:
+    """A pool of connections to a cluster, which threads can share.
+
+    `timeout` limits a node's work on one read or write, and `retry_for` the retries. Both are in seconds.
+    """
+
+    def __init__(
+        self, cluster: Cluster, *, timeout: float = TIMEOUT_DEFAULT_S, retry_for: float = RETRY_FOR_DEFAULT_S
+    ) -> None:
+        self._nodes = Nodes(cluster, timeout, retry_for)
+        self._http = httpx.Client(verify=cluster.tls or True, limits=POOL_LIMITS, trust_env=False)
+
+    def keyspace(
+        self, name: str, codec: Codec[T], *, resolve: Resolver[T] | None = None, consistency: Level = None
+    ) -> Keyspace[T]:
+        """Returns a handle, without a request. `resolve` merges two siblings."""
+        return Keyspace(self, Operations(self._nodes, name, codec, resolve, consistency))
+
+    def close(self) -> None:
+        self._http.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def _call(self, operation: Callable[P, Steps[R]]) -> Callable[P, R]:
+        @wraps(operation)
+        def call(*arguments: P.args, **options: P.kwargs) -> R:
+            [result] = self._run(emit_result(operation(*arguments, **options)))
+            return result
+
+        return call
+
+    def _stream(self, operation: Callable[P, Stream[R]]) -> Callable[P, Generator[R, None, None]]:
+        @wraps(operation)
+        def stream(*arguments: P.args, **options: P.kwargs) -> Generator[R, None, None]:
+            return self._run(operation(*arguments, **options))
+
+        return stream
+
+    def _run(self, steps: Stream[R]) -> Generator[R, None, None]:
+        chunks: Iterator[bytes]
+        result: object = None
+        with ExitStack() as responses:
+            while effect := advance(steps, result):
+                result = None
+                try:
+                    match effect:
+                        case Send(request, is_stream):
+                            responses.close()
+                            result = response = self._http.send(request, stream=True)
+                            responses.callback(response.close)
+                            if not (is_stream and response.is_success):
+                                response.read()
+                            chunks = response.iter_bytes()
+                        case Receive():
+                            result = next(chunks, b"")
+                        case Pause(seconds):
+                            time.sleep(seconds)
+                        case Emit(item):
+                            yield item
+                except httpx.RequestError as error:
+                    result = error
