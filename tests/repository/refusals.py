@@ -259,3 +259,17 @@ def grants(rig: Rig) -> None:
     finally:
         for name in names:
             rig.run(f"access reset {name}")
+
+
+def unreadable_operator_profile(rig: Rig) -> None:
+    """A writer that cannot read the operator's profile beside its own saves the keys, and warns."""
+    repository = Repository(rig, rig.in_directory(), rig.create_keyspace())
+    rig.load(repository.keyspace, {"key": "value"})
+    profiles = rig.directory / "profiles"
+    shutil.copytree(rig.cluster.directory / "certs", profiles / "certs")
+    shutil.copy(rig.cluster.directory / "client.toml", profiles)
+    # Permissions would not stop root.
+    (profiles / "operator.toml").mkdir()
+    result = rig.attempt(repository.line("backup", f"--profile {profiles / 'client.toml'}"))
+    assert result.returncode == 0 and "grants and revocations are not saved" in result.stderr, result.stderr
+    repository.assert_current()

@@ -20,6 +20,7 @@ import contents  # noqa: E402
 import copies  # noqa: E402
 import outages  # noqa: E402
 import refusals  # noqa: E402
+import rollbacks  # noqa: E402
 import undo  # noqa: E402
 from rig import Rig  # noqa: E402
 from stores import seaweedfs  # noqa: E402
@@ -39,6 +40,7 @@ CASES = {
         refusals.late_feed,
         refusals.dropped_keyspace,
         refusals.grants,
+        refusals.unreadable_operator_profile,
         copies.single_runs,
         copies.beside_feeds,
         copies.repeated_copies,
@@ -54,6 +56,7 @@ CASES = {
         undo.old_copy,
         undo.parts,
         undo.unfit_target,
+        rollbacks.rolled_back_cluster,
         bank.kills,
         outages.worst_day,
         contents.large_collections,

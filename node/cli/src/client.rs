@@ -34,9 +34,14 @@ impl ClientArgs {
         self.profile.clone().map_or_else(HostProfile::default_path, Ok)
     }
 
+    /// Reads the profile that [`Self::connect`] uses.
+    pub fn host_profile(&self) -> Result<HostProfile, Failure> {
+        Ok(HostProfile::from_file(self.profile_path()?)?)
+    }
+
     /// Connects to the profile's cluster. The caller must close the client.
     pub async fn connect(&self) -> Result<Client, Failure> {
-        Ok(connect_to(HostProfile::from_file(self.profile_path()?)?, self.timeout).await?)
+        Ok(connect_to(self.host_profile()?, self.timeout).await?)
     }
 
     /// Connects, runs `action`, and closes the client whether or not it succeeded.

@@ -225,7 +225,7 @@ impl Repository {
         Ok(newest)
     }
 
-    /// Checks the preambles and the sizes at the start of a generation's first round, which every point needs.
+    /// Checks the preambles and sizes at the start of a generation's first round, which every point needs.
     /// A failed request ends the check without an error, since a bucket may have archived old objects.
     pub async fn check_first_copy(
         &self,

@@ -1,7 +1,7 @@
 //! Shows that a cluster has been rolled back, after which it gives the IDs of vanished keyspaces to new ones.
 //!
-//! Invariant (I-590): a writer that sees a rollback starts a generation, and no keyspace of that one or a later
-//! one takes a point or a definition from before it.
+//! Invariant (I-590): a writer that sees a rollback starts a generation, and no keyspace of that one or a
+//! later one takes a point or a definition from before it.
 
 use anser_model::{KeyspaceId, KeyspaceName};
 use serde::{Deserialize, Serialize};
@@ -24,9 +24,15 @@ type NameHash = [u8; 8];
 
 impl Ancestry {
     /// The present state of a cluster. `key` is not stored, so that no one can guess a name from its hash.
-    pub fn of_ring(ring_version: u64, keyspaces: &[(KeyspaceId, KeyspaceName)], key: &[u8]) -> Ancestry {
-        let key = blake3::hash(key);
+    /// Without a key, all names have the same hash.
+    pub fn of_ring(
+        ring_version: u64,
+        keyspaces: &[(KeyspaceId, KeyspaceName)],
+        key: Option<&[u8]>,
+    ) -> Ancestry {
+        let key = key.map(blake3::hash);
         let hash = |name: &str| {
+            let Some(key) = key else { return NameHash::default() };
             let hash = blake3::keyed_hash(key.as_bytes(), name.as_bytes());
             hash.as_bytes().first_chunk().copied().unwrap_or_default()
         };
@@ -70,7 +76,8 @@ mod tests {
 
     fn ring(version: u64, keyspaces: &[(u32, &str)], key: &str) -> Ancestry {
         let named = |(id, name): &(u32, &str)| (KeyspaceId(*id), KeyspaceName::new(*name).unwrap());
-        Ancestry::of_ring(version, &keyspaces.iter().map(named).collect::<Vec<_>>(), key.as_bytes())
+        let key = (!key.is_empty()).then_some(key.as_bytes());
+        Ancestry::of_ring(version, &keyspaces.iter().map(named).collect::<Vec<_>>(), key)
     }
 
     #[test]
@@ -81,6 +88,7 @@ mod tests {
             ("unchanged", ring(5, &[(1, "secret")], "ca"), false),
             ("created again", ring(7, &[(3, "secret")], "ca"), false),
             ("other key", ring(5, &[(1, "secret")], "new ca"), false),
+            ("no key", ring(5, &[(1, "secret")], ""), false),
             ("lower version", ring(4, &[(1, "secret")], "ca"), true),
             ("other name", ring(5, &[(1, "public")], "ca"), true),
             ("ID of a dropped keyspace", ring(9, &[(1, "secret"), (2, "dropped")], "ca"), true),

@@ -132,7 +132,7 @@ async fn annex_has_its_golden_bytes() {
         behind_ms: 54,
     });
     expected.ancestry = Ancestry::starting_at(55);
-    expected.ancestry.advance(&Ancestry::of_ring(56, &[(KeyspaceId(57), name.clone())], b"ca"));
+    expected.ancestry.advance(&Ancestry::of_ring(56, &[(KeyspaceId(57), name.clone())], Some(b"ca")));
     expected.keyspaces[0].unread.in_round = true;
     expected.keyspaces[0].is_copied = true;
     expected.keyspaces[0].site_change = Some(SiteChange { from: Some("dc".to_owned()), before_ms: 37 });

@@ -67,13 +67,11 @@ impl SavedRules {
         }
     }
 
-    /// Gives their earlier rights to the grantees of a keyspace, if a rollback of the cluster has left them
-    /// unrestricted.
-    pub fn restrict_again(&mut self, keyspace: &KeyspaceName, earlier: &SavedRules) {
+    /// Gives their earlier rights to the names that a rollback of the cluster has left unrestricted. They
+    /// could otherwise read a vanished keyspace once it is restored.
+    pub fn restrict_again(&mut self, earlier: &SavedRules) {
         for (name, rights) in &earlier.rights {
-            if rights.grants().any(|(granted, _)| granted == keyspace) {
-                self.rights.entry(name.clone()).or_insert_with(|| rights.clone());
-            }
+            self.rights.entry(name.clone()).or_insert_with(|| rights.clone());
         }
     }
 

@@ -177,7 +177,8 @@ pub(super) fn require_complete(
             return Err(refusal_after_site_change(name, changed_ms));
         }
         if points.iter().any(|point| point.has_unread) {
-            return Err(refusal("some replicas or hints were not read"));
+            let advice = "--before selects an earlier point, such as one from before a node fell silent";
+            return Err(refusal("some replicas or hints were not read").and(advice));
         }
         if points.iter().any(|point| !point.is_complete) {
             return Err(refusal("later points of that time are damaged or missing"));

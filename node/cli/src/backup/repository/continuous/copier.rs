@@ -9,6 +9,7 @@
 use super::appender::Appender;
 use super::scope::feed_advice;
 use crate::backup::format::SegmentItem;
+use crate::backup::repository::KeyspaceProgress;
 use crate::bulk::full_scan::{FullScan, FullScanArgs, Omissions, SnapshotChoice, Snapshots};
 use crate::bulk::saved::{BackupPart, SavedKey, SavedKeyspace};
 use crate::failure::Failure;
@@ -93,6 +94,14 @@ impl<'a> Copier<'a> {
             && (self.running.is_some() || self.due(appender).is_some())
     }
 
+    /// Whether a copy runs or is due for a keyspace that has no point in this generation.
+    pub fn has_first_copy(&self, appender: &Appender) -> bool {
+        let running = self.running.as_ref().and_then(|copy| appender.index_of_copy(copy.id));
+        let lacks_point =
+            |index: usize| appender.progress.keyspaces.get(index).is_some_and(|known| known.round.is_none());
+        self.has_work(appender) && running.into_iter().chain(self.due(appender)).any(lacks_point)
+    }
+
     /// The keyspaces whose last copies have failed.
     pub fn failures(&self) -> impl Iterator<Item = (KeyspaceId, &Failure)> {
         self.attempts.iter().filter_map(|(id, attempt)| Some((*id, attempt.result.as_ref().err()?)))
@@ -105,7 +114,7 @@ impl<'a> Copier<'a> {
 
     /// The index of the next keyspace to copy.
     fn due(&self, appender: &Appender) -> Option<usize> {
-        appender.progress.keyspaces.iter().position(|known| {
+        neediest(&appender.progress.keyspaces, |known| {
             let is_unfinished = !known.is_read && (known.round.is_none() || known.behind_since.is_some());
             let is_due =
                 |attempt: &CopyAttempt| self.follows && is_unfinished && attempt.retry_at <= Instant::now();
@@ -267,6 +276,13 @@ impl<'a> RunningCopy<'a> {
     }
 }
 
+/// The index of the due keyspace with no point, or else with the oldest. A writer that restarts often thus
+/// reaches all of them.
+fn neediest(keyspaces: &[KeyspaceProgress], is_due: impl Fn(&KeyspaceProgress) -> bool) -> Option<usize> {
+    let due = keyspaces.iter().enumerate().filter(|(_, known)| is_due(known));
+    due.min_by_key(|(_, known)| known.round.map(|round| round.started_ms)).map(|(index, _)| index)
+}
+
 /// Sends every key of a keyspace, with the position that its feed would give it.
 async fn scan(
     client: &Client,
@@ -288,4 +304,22 @@ async fn scan(
     };
     scan.read(&keyspace, &mut snapshots, send).await?;
     Ok(scan.omissions)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::repository::Point;
+
+    #[test]
+    fn keyspace_without_a_point_is_copied_first_and_then_the_oldest() {
+        let copied_at = |time_ms: Option<u64>| {
+            let point = |started_ms| Point { first_segment: 1, last_segment: 1, started_ms, ended_ms: 9 };
+            KeyspaceProgress { round: time_ms.map(point), ..KeyspaceProgress::new(KeyspaceId(1)) }
+        };
+        let keyspaces = [Some(5), Some(3), None, None].map(copied_at);
+        assert_eq!(neediest(&keyspaces, |_| true), Some(2));
+        assert_eq!(neediest(&keyspaces, |known| known.round.is_some()), Some(1));
+        assert_eq!(neediest(&keyspaces, |_| false), None);
+    }
 }

@@ -36,9 +36,14 @@ impl Resumption {
         }
     }
 
-    /// Gives up the generations that are being written, if the cluster has been rolled back since.
+    /// Whether `scope` shows a rollback of the cluster since the generations that are being written.
+    pub fn is_undone_in(&self, scope: &BackupScope) -> bool {
+        std::iter::once(&self.current).chain(&self.next).any(|last| scope.undoes(&last.progress))
+    }
+
+    /// Gives up those generations after a rollback.
     pub fn leave_if_undone(&mut self, scope: &BackupScope) {
-        if std::iter::once(&self.current).chain(&self.next).any(|last| scope.undoes(&last.progress)) {
+        if self.is_undone_in(scope) {
             self.current = self.next.take().as_ref().unwrap_or(&self.current).origin_after_rollback();
             warn_of_rollback(self.current.generation);
         }

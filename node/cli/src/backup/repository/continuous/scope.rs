@@ -61,9 +61,8 @@ impl BackupScope {
         let mut keyspaces = KeyspaceSpec::all_in(&ring);
         let existing = keyspaces.iter().map(|known| known.keyspace.id).collect();
         let names: Vec<_> = keyspaces.iter().map(|it| (it.keyspace.id, it.keyspace.name.clone())).collect();
-        // Every writer has the CA's certificate, and the repository does not.
-        let authority = std::fs::read(command.client.operator_profile()?.ca)
-            .map_err(|error| Failure::usage(format!("cannot read the CA's certificate: {error}")))?;
+        // The repository does not have the CA's certificate. A profile from a pipe cannot be read again.
+        let authority = command.client.host_profile().ok().and_then(|profile| std::fs::read(profile.ca).ok());
         let named = &command.keyspaces;
         keyspaces.retain(|known| named.is_empty() || named.contains(&known.keyspace.name));
         keyspaces.sort_by_key(|known| known.keyspace.id);
@@ -100,7 +99,7 @@ impl BackupScope {
             saved: BTreeMap::new(),
             access_omitted,
             ring_version: ring.step(),
-            ancestry: Ancestry::of_ring(ring.step(), &names, &authority),
+            ancestry: Ancestry::of_ring(ring.step(), &names, authority.as_deref()),
         })
     }
 
@@ -214,6 +213,23 @@ impl BackupScope {
             output::note(&format!("warning: grants and revocations are not saved: {reason}"));
         }
     }
+}
+
+/// Fails unless most members answer. The ring of a member that has missed a change looks like a rollback.
+pub(super) async fn check_majority(client: &Client) -> Result<(), Failure> {
+    let mut members = explain(client, client.ring().await).await?.members();
+    members.retain(|member| !member.is_away);
+    let silent = client.undelivered_hints(&[]).await.silent;
+    let answers = members.iter().filter(|member| !silent.contains(&member.name)).count();
+    if answers > members.len() / 2 {
+        return Ok(());
+    }
+    let line = format!(
+        "the nodes show an earlier state of the cluster than the repository has, but only {answers} of {} members \
+         answer; start the others, or use a profile that reaches them",
+        members.len()
+    );
+    Err(Failure::new(FailureKind::Unavailable, line))
 }
 
 /// How to give a keyspace a feed.

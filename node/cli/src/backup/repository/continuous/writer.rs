@@ -13,7 +13,7 @@ use super::metrics::BackupMetrics;
 use super::points::PointWriter;
 use super::retries::round_retry_pause;
 use super::rounds::{RoundBudget, RoundReader};
-use super::scope::BackupScope;
+use super::scope::{BackupScope, check_majority};
 use crate::backup::repository::{Repository, encrypt};
 use crate::bulk::full_scan::FullScan;
 use crate::bulk::preflight::no_keyspace;
@@ -73,7 +73,11 @@ impl<'a> RepositoryWriter<'a> {
             resumption.leave_generations();
         }
         let now = clock.present()?;
-        resumption.leave_if_undone(&scope);
+        if resumption.is_undone_in(&scope) {
+            check_majority(client).await?;
+            scope = Box::pin(BackupScope::fetch(command, client)).await?;
+            resumption.leave_if_undone(&scope);
+        }
         let Resumption { mut current, mut next, .. } = resumption;
         scope.kind = resumption.scope;
         scope.keep_saved(&current.progress);
@@ -232,9 +236,13 @@ impl<'a> RepositoryWriter<'a> {
         self.defer(result, expired)?.map(|()| every.saturating_sub(started.elapsed()))
     }
 
-    /// Reads the scope again. After a rollback of the cluster, it gives up all that it knows of the keyspaces.
+    /// Reads the scope again. After a rollback of the cluster, it forgets the saved keyspaces.
     async fn refresh_scope(&mut self) -> Result<(), Failure> {
-        let scope = self.points.fetch_scope().await?;
+        let mut scope = self.points.fetch_scope().await?;
+        if scope.undoes(&self.current.progress) {
+            check_majority(self.points.client).await?;
+            scope = self.points.fetch_scope().await?;
+        }
         if scope.undoes(&self.current.progress) {
             self.current = self.next.take().as_ref().unwrap_or(&self.current).after_rollback(&scope);
             let generation = self.current.stored.generation;
@@ -309,8 +317,8 @@ impl<'a> RepositoryWriter<'a> {
 
     fn needs_successor(&self) -> bool {
         let args = self.points.command.args;
-        // A copy that outlasts a generation would never end.
-        if args.follow && self.points.copier.has_work(&self.current) {
+        // A first copy that outlasts a generation would never end. A successor replaces a repeated copy.
+        if args.follow && self.points.copier.has_first_copy(&self.current) {
             return false;
         }
         let Ok(now) = self.current.clock.present() else { return false };

@@ -306,23 +306,26 @@ impl PartSelection {
         };
         let mut dropped = self.keyspaces(options);
         let is_undone = self.leading().is_some_and(|(generation, _)| newest.undoes(generation));
+        // An ID that the newest rules do not name can belong to any keyspace.
+        let may_have_vanished = is_undone
+            && dropped.iter().any(|keyspace| newest.name_of(keyspace.id) != Some(&keyspace.definition.name));
         dropped.retain(|keyspace| {
-            newest.follows_drop(keyspace.id)
-                || (is_undone && !newest.has(keyspace.id, &keyspace.definition.name))
+            let is_reused = newest.name_of(keyspace.id).is_some_and(|name| *name != keyspace.definition.name);
+            newest.follows_drop(keyspace.id) || (is_undone && is_reused)
         });
         let mut rules = newest.rules.clone();
         let access = self.leading().and_then(|(generation, state)| Some((generation, state.access?.segment)));
-        if let Some((generation, segment)) = access.filter(|_| !dropped.is_empty()) {
+        if let Some((generation, segment)) = access.filter(|_| may_have_vanished || !dropped.is_empty()) {
             let listing = self.survey.listing(generation).await?;
             // Older rules can have a grant that was withdrawn before the point.
             let on_damage = |rules| damaged.push(rules);
             let earlier =
                 SegmentRules::at(&repository, listing, segment, &options.identities, on_damage).await?;
             let earlier = earlier.map_or(of_point, |earlier| earlier.rules);
+            if may_have_vanished {
+                rules.restrict_again(&earlier);
+            }
             for name in dropped.iter().map(|keyspace| &keyspace.definition.name) {
-                if is_undone {
-                    rules.restrict_again(name, &earlier);
-                }
                 if newest.covers(name) {
                     rules.keep_replaced(name, &earlier);
                 } else {

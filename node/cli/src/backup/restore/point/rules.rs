@@ -151,9 +151,9 @@ impl SegmentRules {
         generation < self.progress.ancestry.first_generation
     }
 
-    /// Whether the segment lists a keyspace with this ID and this name.
-    pub fn has(&self, id: KeyspaceId, name: &KeyspaceName) -> bool {
-        self.progress.keyspaces.iter().zip(&self.names).any(|(known, other)| known.id == id && other == name)
+    /// The name of the keyspace with this ID, if the segment saves it.
+    pub fn name_of(&self, id: KeyspaceId) -> Option<&KeyspaceName> {
+        self.names.get(self.progress.keyspaces.iter().position(|known| known.id == id)?)
     }
 
     /// Whether these rules know a keyspace of this name.

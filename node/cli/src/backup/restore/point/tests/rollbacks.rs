@@ -8,9 +8,11 @@ use serde_json::json;
 pub(super) fn rolled_back() -> History {
     let mut history = History::new();
     history.name = Some("secret");
-    history.access =
-        serde_json::from_str(&json!({ "payroll": { "Granted": { "secret": "Write" } } }).to_string())
-            .unwrap();
+    let rights = json!({
+        "payroll": { "Granted": { "secret": "Write" } },
+        "web": { "Granted": { "pages": "Read" } },
+    });
+    history.access = serde_json::from_str(&rights.to_string()).unwrap();
     history.append(Round, vec![put("a", "secret"), BatchEnd]);
     history.start_generation();
     history.last.progress.ancestry = Ancestry::starting_at(2);
@@ -31,9 +33,11 @@ async fn unfinished_keyspace_takes_no_point_from_before_a_rollback() {
 }
 
 #[tokio::test]
-async fn vanished_keyspace_takes_its_grants_from_the_point() {
+async fn vanished_keyspace_takes_its_grants_and_restrictions_from_the_point() {
     let mut history = rolled_back();
     history.append(Round, vec![BatchEnd]);
     let rules = history.verified(Round, 1).await.unwrap().rules();
-    assert_eq!(rules.grants_of(&KeyspaceName::new("secret").unwrap()).len(), 1);
+    for keyspace in ["secret", "pages"] {
+        assert_eq!(rules.grants_of(&KeyspaceName::new(keyspace).unwrap()).len(), 1, "{keyspace}");
+    }
 }
