@@ -165,6 +165,7 @@ pub async fn change(
         result = plan.commit(client).await;
     }
     let ring_version = explain(client, result).await?;
+    let planned = plan.ring.moving_after(&plan.changes, fewer_replicas).unwrap_or_default();
     let Plan { mut cluster, changes, new_nodes, .. } = plan;
     // A replacement may have the address of the dead node, and must not be introduced to it.
     cluster.members.retain(|member| !changes.contains(&(member.name.clone(), MemberChange::RemoveDead)));
@@ -173,7 +174,9 @@ pub async fn change(
     }
     let wider_client = new_node::client_including(profile, &new_nodes).await;
     let client = wider_client.as_ref().unwrap_or(client);
-    let total = ring_from(client, ring_version).await?.moving();
+    let moving = ring_from(client, ring_version).await?.moving();
+    // Some replicas may have moved since the commit.
+    let total = moving.max(planned);
     if !new_nodes.is_empty() {
         // Before the wait, since the new replicas count towards quorums as soon as they serve.
         failover_advice::print_for(client).await;
@@ -181,7 +184,7 @@ pub async fn change(
     if !no_wait {
         wait(client, ring_version, total, |ring| (!ring.is_settled()).then(|| ring.moving())).await?;
     }
-    let left = if no_wait { total } else { 0 };
+    let left = if no_wait { moving } else { 0 };
     if let Some(wider_client) = wider_client {
         wider_client.close().await;
     }

@@ -58,6 +58,21 @@ impl Ring {
         Ok(next.map(|next| self.record.warnings(&next)).unwrap_or_default())
     }
 
+    /// What [`Ring::moving`] would return right after these changes.
+    ///
+    /// # Errors
+    /// The reason why the cluster would refuse the changes.
+    #[doc(hidden)]
+    pub fn moving_after(
+        &self,
+        changes: &[(NodeName, MemberChange)],
+        fewer_replicas: bool,
+    ) -> Result<usize, ChangeError> {
+        let changes = MemberChanges { changes: changes.to_vec(), since: None, fewer_replicas };
+        let next = self.record.next(ChangeId(0), &Change::Members(changes))?;
+        Ok(next.as_ref().unwrap_or(&self.record).moves_left())
+    }
+
     /// Computes the replicas that these changes would move, by node. `stored`, from [`Client::stored`], is
     /// used to estimate their size.
     ///

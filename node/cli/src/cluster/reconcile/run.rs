@@ -360,6 +360,7 @@ impl<'a> Reconciliation<'a> {
             was_uncertain || result.as_ref().is_err_and(|failure| failure.kind == FailureKind::Unknown);
         let committed = result?;
         self.report.warnings.extend(committed.warnings);
+        self.report.moved += committed.moved;
         Ok(committed.step)
     }
 
