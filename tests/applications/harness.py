@@ -107,6 +107,17 @@ def serves(node: int) -> bool:
         return False
 
 
+def pause(nodes: list[int], seconds: float) -> None:
+    pids = [int(Path(os.environ["NODE_PID_FILES"].split()[node]).read_text()) for node in nodes]
+    try:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        time.sleep(seconds)
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)
+
+
 def kill_and_await(node: int) -> None:
     pid_file = Path(os.environ["NODE_PID_FILES"].split()[node])
     pid = pid_file.read_text()

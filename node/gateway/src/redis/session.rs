@@ -28,6 +28,7 @@ use crate::redis::batches::CallBatches;
 use crate::redis::blocked::Blocked;
 use crate::redis::keyspace;
 use crate::redis::keyspace::counts::KeyCounts;
+use crate::redis::removals::{RecentRemovals, SessionRemovals};
 use crate::refusals::Refusals;
 use crate::store::{Abandonment, GiveWaySignal, Keyspace, Store, StoreError, WriteSet};
 use anser_model::Key;
@@ -59,6 +60,7 @@ pub(crate) struct SharedService {
     pubsub: Arc<PubSub>,
     sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
+    removals: Arc<RecentRemovals>,
     refusals: Arc<Refusals>,
     fallbacks: Arc<FallbackLog>,
     warnings: Arc<LogLimiter<&'static str>>,
@@ -76,6 +78,7 @@ impl SharedService {
             pubsub: Arc::default(),
             sentinel: Arc::default(),
             key_counts: Arc::default(),
+            removals: Arc::new(RecentRemovals::new()),
             refusals: Arc::default(),
             fallbacks: Arc::default(),
             warnings: Arc::default(),
@@ -96,6 +99,7 @@ impl SharedService {
             pubsub: self.pubsub,
             sentinel: self.sentinel,
             key_counts: self.key_counts,
+            removals: self.removals,
             refusals: self.refusals,
             fallbacks: self.fallbacks,
             warnings: self.warnings,
@@ -116,6 +120,7 @@ pub(crate) struct RedisService {
     pub(crate) pubsub: Arc<PubSub>,
     sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
+    pub(crate) removals: Arc<RecentRemovals>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) fallbacks: Arc<FallbackLog>,
     /// Keyed by the message.
@@ -177,6 +182,7 @@ pub(crate) struct Session {
     /// Whether so many replies are unread that the commands with large replies are refused.
     pub(crate) is_backlogged: Cell<bool>,
     pub(crate) waits: Waits,
+    pub(crate) removals: SessionRemovals,
     /// The number of writes that are running, or may have been applied.
     writes: Cell<u64>,
     /// The least number of replicas that synced a write since the last `WAIT` or `WAITAOF`.
@@ -226,6 +232,7 @@ impl Session {
             has_failed_watch: Cell::new(false),
             has_patient_block: Cell::new(false),
             is_backlogged: Cell::new(false),
+            removals: SessionRemovals::default(),
             writes: Cell::new(0),
             durable: Cell::new(None),
             confirmed: Cell::new(1),

@@ -1,13 +1,10 @@
-//! Repeats the calls that slow replicas have made fail, and the writes that meet an outage within a raised
-//! `max_wait`. The store itself gives a single request more time.
+//! Repeats the calls that slow replicas have made fail. The store itself gives a single request more time.
 //!
 //! Invariant (I-400): only a command without effect is repeated, and only while its client is connected.
 //! Unless that is known to wait, the command must be one that
 //! [may run late](crate::store::may_run_late) (I-403).
 
 use super::session::Session;
-use crate::cause::Cause;
-use crate::config::WAIT_MAX_DEFAULT;
 use crate::store::{DELAY_WAIT_MAX, SLOW_WRITE_MIN, StoreError, slow_attempt_time};
 use anser_model::Key;
 use std::time::Duration;
@@ -17,8 +14,6 @@ use tokio::time::{Instant, sleep};
 const CHECKED_KEYS_MAX: usize = 32;
 /// The pause before a call runs again with more time.
 const SLOW_PAUSE: Duration = Duration::from_millis(20);
-/// The pause before a further attempt during an outage.
-const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The waits of one call for slow replicas.
 #[derive(Default)]
@@ -59,8 +54,7 @@ impl SlowReplicaWait {
 
 impl Session {
     fn outwaits_slow_replicas(&self, may_run_late: bool) -> bool {
-        let is_awaited = if may_run_late { self.is_known_connected() } else { self.is_known_waiting() };
-        is_awaited && self.is_linearizable() && self.store().is_slow_without_overload()
+        self.is_awaiting(may_run_late) && self.is_linearizable() && self.store().is_slow_without_overload()
     }
 
     /// Keeps the commands behind a success from failing because slow replicas have made it take `time`.
@@ -70,34 +64,4 @@ impl Session {
             self.waits.restart();
         }
     }
-
-    /// Pauses after a linearizable write has failed temporarily. Returns whether it may run again before
-    /// `start_by`. An operator who has raised `max_wait` prefers waiting to errors.
-    pub(crate) async fn outwait_outage(&self, start_by: Instant) -> bool {
-        let is_raised = self.store().config().wait_max > WAIT_MAX_DEFAULT;
-        if !is_raised || !self.is_linearizable() || Instant::now() + OUTAGE_PAUSE >= start_by {
-            return false;
-        }
-        let paused =
-            self.store().wait_to_start(start_by, self.ending.run_until_cancelled(sleep(OUTAGE_PAUSE)));
-        paused.await.is_ok() && self.is_known_connected()
-    }
-
-    /// Replaces the failed `result` of a write with that of further attempts, while it outwaits an outage.
-    pub(crate) async fn repeat_during_outage<T>(
-        &self,
-        start_by: Instant,
-        mut result: Result<T, StoreError>,
-        mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
-        while result.as_ref().is_err_and(is_outage) && self.outwait_outage(start_by).await {
-            result = attempt(start_by).await;
-        }
-        result
-    }
-}
-
-/// Whether too few replicas have answered a request, which has had no effect.
-pub(super) fn is_outage(error: &StoreError) -> bool {
-    matches!(error.cause(), Cause::TooFewReplicas | Cause::TimedOut)
 }

@@ -39,7 +39,7 @@ pub(super) struct StoreDelivery<'a> {
     pub persistence: Option<Persistence<'a>>,
     /// The key whose register keeps the reply until it is confirmed, if any does.
     pub kept_by: Option<&'a Key>,
-    /// Whether the request is a step of a transaction that only moves data between keys.
+    /// Whether the request is a step of a move between keys.
     pub is_move: bool,
     /// Whether it only settles a request that was authorized. It then outlasts the password or certificate,
     /// since the other clients of its batch may depend on it.
@@ -61,7 +61,13 @@ impl<'a> StoreDelivery<'a> {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = key.as_bytes().len() + commands.iter().map(Command::payload_bytes).sum::<usize>();
         let read = StoreDelivery::read(caller, keyspace, Some(start_by));
-        StoreDelivery { is_write, bytes, persistence: Some(persistence), ..read }
+        StoreDelivery {
+            is_write,
+            bytes,
+            persistence: Some(persistence),
+            is_move: persistence.is_move,
+            ..read
+        }
     }
 
     /// The properties of a small read.

@@ -4,7 +4,7 @@
 
 use super::delivery::{RequestStart, StoreDelivery};
 use super::exchange::ReplySlot;
-use super::{ClientPresence, Executed, Keyspace, Persistence, Store, StoreError, acknowledgements};
+use super::{Executed, Keyspace, Persistence, Store, StoreError, acknowledgements};
 use crate::auth::Caller;
 use anser_model::Key;
 use anser_model::state::register::Request;
@@ -95,21 +95,15 @@ impl Store {
         }
     }
 
-    /// Continues a request after the `failure` of its first attempt. With `is_awaited`, it is a
-    /// [patient](Persistence::patient) write.
+    /// Continues a request after the `failure` of its first attempt.
     pub(crate) async fn resume(
         &self,
         request: KeyCommands<'_>,
         first: FirstAttempt,
         failure: Attempt,
-        is_awaited: Option<&dyn Fn() -> bool>,
-        has_client: &dyn Fn() -> bool,
-        presence: &dyn Fn() -> ClientPresence,
+        persistence: Persistence<'_>,
     ) -> Result<Executed, StoreError> {
         let failed = Some(Box::new((first.start, failure)));
-        let patience = is_awaited.map(|is_awaited| Persistence::patient(request.start_by, is_awaited));
-        let usual = Persistence { has_client: Some(has_client), ..Persistence::after(request.start_by) };
-        let persistence = Persistence { presence: Some(presence), ..patience.unwrap_or(usual) };
         let delivery =
             StoreDelivery { start_by: None, failed, persistence: Some(persistence), ..request.delivery() };
         let delivered = self.deliver(delivery, request.key.clone(), request.commands.to_vec());

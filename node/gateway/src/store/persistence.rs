@@ -48,6 +48,8 @@ pub(crate) struct Persistence<'a> {
     /// Whether `has_client` also prolongs a request whose reply is not kept, for as long as nodes accept its
     /// request ID.
     pub is_patient: bool,
+    /// Whether the write stores data that its client has just removed, and so may use the room for moves.
+    pub is_move: bool,
 }
 
 impl Persistence<'_> {
@@ -65,6 +67,7 @@ impl Persistence<'_> {
             presence: None,
             may_keep_reply: true,
             is_patient: false,
+            is_move: false,
         }
     }
 

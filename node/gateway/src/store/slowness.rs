@@ -48,7 +48,12 @@ impl Store {
 
     /// Whether writes are slow and no request waits for admission. Otherwise the gateway must shed load.
     pub(crate) fn is_slow_without_overload(&self) -> bool {
-        self.are_writes_slow() && self.node_wide().admission.waiting.load(Relaxed) == 0
+        self.are_writes_slow() && !self.has_admission_queue()
+    }
+
+    /// Whether any request waits for admission.
+    pub(crate) fn has_admission_queue(&self) -> bool {
+        self.node_wide().admission.waiting.load(Relaxed) > 0
     }
 
     /// The time for a request of a batch that would usually get `timeout`.

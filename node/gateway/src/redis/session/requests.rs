@@ -3,9 +3,10 @@
 use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
+use crate::redis::removals::takes_job;
 use crate::store::{
-    BatchTime, Executed, FirstAttempt, KeyCommands, Keyspace, Persistence, ReplySlot, SLOW_WRITE_MIN,
-    StoreError,
+    BatchTime, ClientPresence, Executed, FirstAttempt, KeyCommands, Keyspace, Persistence, ReplySlot,
+    SLOW_WRITE_MIN, StoreError,
 };
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
@@ -26,6 +27,9 @@ struct AllowedRequest {
     is_write: bool,
     /// Whether it writes to a collection that is being filled.
     is_bulk: bool,
+    /// Whether it is linearizable, and [takes a job](takes_job).
+    takes_job: bool,
+    queues_due_job: bool,
 }
 
 /// A request that was [sent at once](Session::send_at_once).
@@ -59,11 +63,7 @@ impl Session {
         let AllowedRequest { caller, keyspace, .. } = &request;
         let has_client = || !self.parted.is_cancelled();
         let presence = || self.presence();
-        let persistence = Persistence {
-            has_client: persistence.has_client.or(Some(&has_client)),
-            presence: Some(&presence),
-            ..persistence
-        };
+        let persistence = self.complete(persistence, &request, &commands, &has_client, &presence);
         let result =
             self.store().execute_persistently(caller, keyspace, key, commands, start_by, persistence).await;
         self.record_result(&request, result, Instant::now())
@@ -122,9 +122,33 @@ impl Session {
     ) -> RequestResult {
         let has_client = || !self.parted.is_cancelled();
         let presence = || self.presence();
-        let sent = request.of(key, commands);
-        let result = self.store().resume(sent, first, failure, is_awaited, &has_client, &presence).await;
+        let persistence = match is_awaited {
+            Some(is_awaited) => Persistence::patient(request.start_by, is_awaited),
+            None => Persistence::after(request.start_by),
+        };
+        let persistence = self.complete(persistence, &request, commands, &has_client, &presence);
+        let result = self.store().resume(request.of(key, commands), first, failure, persistence).await;
         self.record_result(&request, result, Instant::now())
+    }
+
+    /// Adds what the connection knows to the limits of a request.
+    fn complete<'a>(
+        &self,
+        persistence: Persistence<'a>,
+        request: &AllowedRequest,
+        commands: &[Command],
+        has_client: &'a dyn Fn() -> bool,
+        presence: &'a dyn Fn() -> ClientPresence,
+    ) -> Persistence<'a> {
+        let is_linearizable_write = request.is_write && request.keyspace.is_linearizable;
+        Persistence {
+            has_client: persistence.has_client.or(Some(has_client)),
+            presence: Some(presence),
+            is_patient: persistence.is_patient
+                || (is_linearizable_write && self.is_patient_after_removal(commands, request.start_by)),
+            is_move: request.queues_due_job,
+            ..persistence
+        }
     }
 
     fn allow(
@@ -146,7 +170,19 @@ impl Session {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
-        Ok(AllowedRequest { caller, keyspace, started, start_by, bytes, is_write, is_bulk })
+        let takes_job = is_write && keyspace.is_linearizable && commands.iter().any(takes_job);
+        let queues_due_job = self.queues_due_job(commands);
+        Ok(AllowedRequest {
+            caller,
+            keyspace,
+            started,
+            start_by,
+            bytes,
+            is_write,
+            is_bulk,
+            takes_job,
+            queues_due_job,
+        })
     }
 
     fn count_write(&self, request: &AllowedRequest) {
@@ -177,6 +213,12 @@ impl Session {
                     if now >= request.started + SLOW_WRITE_MIN {
                         self.record_slow_success(request, now - request.started);
                     }
+                }
+                if request.takes_job {
+                    self.record_taking(request.keyspace.id, &executed.replies);
+                }
+                if request.queues_due_job {
+                    self.record_queued_job();
                 }
                 request.is_write.then_some(executed.durable)
             }

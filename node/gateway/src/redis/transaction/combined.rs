@@ -16,7 +16,9 @@ use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::commit_hold::CommitHold;
 use crate::redis::long_locks::LongLockWait;
+use crate::redis::outages::WriteTraits;
 use crate::redis::outcome;
+use crate::redis::removals::Removal;
 use crate::redis::session::{protected_keys, unexpected_reply};
 use crate::redis::slow_replicas::SlowReplicaWait;
 use crate::store::{KeyClaim, StoreError, WriteSet};
@@ -195,6 +197,7 @@ async fn submit(
     // From the first evaluation on, the batch may commit the writes of this call. The call therefore has no
     // timeout of its own, after which it would report a failure that may be false.
     let mut result = None;
+    let mut removal = Removal::Nothing;
     loop {
         match message {
             Some(BatchMessage::Evaluate { mut fork, mut reply }) => {
@@ -208,6 +211,7 @@ async fn submit(
                 if let Some((evaluated, verdict)) = evaluated {
                     // It replaces the result of any earlier evaluation, which the batch has discarded.
                     result = Some(verdict);
+                    removal = removal_in(&evaluated);
                     // A batch that no longer waits evaluates the call again.
                     let _unawaited = reply.send(evaluated);
                 }
@@ -219,13 +223,21 @@ async fn submit(
                 return Err(StoreError::WaitedTooLong.into());
             }
             Some(BatchMessage::Finish { outcome, durable }) => {
-                return conclude(plan, outcome, durable, result, started);
+                let ending = conclude(plan, outcome, durable, result, started);
+                return ending.inspect(|_| session.record_removal(removal));
             }
             // The batch was dropped. Without an evaluation, it cannot have sent any write of this call.
             None if result.is_none() => return Err(StoreError::WaitedTooLong.into()),
             None => return Err(StoreError::Unknown("the node is stopping".to_owned()).into()),
         }
         message = inbox.recv().await;
+    }
+}
+
+fn removal_in(evaluated: &Evaluated) -> Removal {
+    match evaluated {
+        Evaluated::Completed(fork) => Removal::of(fork.writes()),
+        _ => Removal::Nothing,
     }
 }
 
@@ -275,6 +287,11 @@ fn may_run_late(plan: &Plan<'_>) -> bool {
             .is_some_and(|mut all| all.all(|(_, command)| crate::store::may_run_late(command)))
     };
     source(plan).is_some() || plan.items.iter().all(|item| !item.may_write() || only_adds_or_consumes(item))
+}
+
+/// What a plan allows during an outage.
+pub(super) fn write_traits(plan: &Plan<'_>) -> WriteTraits {
+    WriteTraits { may_run_late: may_run_late(plan), queues_due_job: false }
 }
 
 /// The list from which a plan moves an item, if that is all it does.

@@ -13,9 +13,11 @@ use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::Obstacle;
 use super::write_order::WriteOrder;
-use super::{commit, patience};
+use super::{combined, commit, patience};
+use crate::cause::Cause;
 use crate::redis::keyspace;
 use crate::redis::long_locks::LongLockWait;
+use crate::redis::outages::OutageWait;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::Session;
 use crate::store::StoreError;
@@ -50,6 +52,7 @@ impl Block<'_> {
         let outline = self.outline().map_err(|error| failed(error.into()))?;
         let mut finding = Finding::Nothing;
         let mut lock_wait = LongLockWait::new(self.session);
+        let mut outage_wait = OutageWait::new(self.session);
         // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall,
         // a long lock or an outage.
         loop {
@@ -81,8 +84,11 @@ impl Block<'_> {
             // The other transactions have outwaited an outage by themselves.
             let may_wait =
                 is_one_request || matches!(choice, CommitChoice::OnePlan | CommitChoice::Transaction);
-            if may_wait && is_temporary && Box::pin(self.session.outwait_outage(self.start_by())).await {
-                continue;
+            if may_wait && is_temporary {
+                let traits = combined::write_traits(&self.plan());
+                if Box::pin(outage_wait.outwait(Cause::TimedOut, traits, self.start_by())).await.is_some() {
+                    continue;
+                }
             }
             match ending? {
                 BlockEnding::Replies(frames) => return Ok(frames),

@@ -3,13 +3,13 @@
 //! Invariant: a transaction is repeated only after an attempt without effect, and while its client waits.
 
 use super::choice::Outline;
-use super::commit;
 use super::failure::Failure;
 use super::pace::Deadline;
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
+use super::{combined, commit};
 use crate::config::Multi;
+use crate::redis::outages::OutageWait;
 use crate::redis::session::Session;
-use crate::redis::slow_replicas::is_outage;
 use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
@@ -74,27 +74,31 @@ async fn commit_patiently(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Resul
 
 /// Commits a plan as a transaction, and tries again after contention while its client waits. Applications do
 /// not expect `EXEC` to fail for that. Not one long deadline, which would also delay the error after a fault.
-///
-/// With a raised `max_wait`, the block outwaits an outage too. A worker of Celery exits if the block that
-/// records its new job fails, and drops that job.
 async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {
     let store = plan.session.store();
     let began = store.stamp();
     let ends_at = Instant::now() + CONTENTION_WAIT_MAX;
     // A block that is late already has waited for its own connection, and not for locks.
     let is_in_time = Instant::now() < plan.start_by;
-    let outage_ends_at = plan.start_by;
+    let first_start_by = plan.start_by;
+    let mut outage_wait = OutageWait::new(plan.session);
     loop {
         let result = commit::across_keys(plan).await;
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
         if !deadline.is_awaited() {
             return result;
         }
-        let has_met_outage = matches!(&result, Err(Failure::Store(error)) if is_outage(error));
         if has_waited && is_in_time && Instant::now() < ends_at {
             sleep(CONTENTION_PAUSE).await;
-        } else if !has_met_outage || !plan.session.outwait_outage(outage_ends_at).await {
-            return result;
+        } else {
+            let Err(Failure::Store(error)) = &result else { return result };
+            if outage_wait
+                .outwait(error.cause(), combined::write_traits(plan), first_start_by)
+                .await
+                .is_none()
+            {
+                return result;
+            }
         }
         let scripts = plan.items.iter().filter(|item| item.is_script()).count();
         let now = Instant::now();

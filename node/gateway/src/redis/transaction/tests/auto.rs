@@ -74,6 +74,27 @@ fn full_disks_refuse_only_the_calls_that_do_more_than_move_data() {
 }
 
 #[test]
+fn full_disks_accept_one_push_for_each_due_job_that_a_call_has_taken() {
+    let is_full = Rc::new(Cell::new(false));
+    let lacks_room = is_full.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        (lacks_room.get() && execute.request.adds_data()).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut poller, mut producer, ..], _| {
+        producer.run("ZADD schedule 1 a 2 b").await;
+        is_full.set(true);
+        for (job, length) in [("a", 1), ("b", 2)] {
+            let take = ["schedule", "retry"].map(|key| request(&format!("ZREM {key} {job}")));
+            assert_eq!(poller.exec(take).await, Frame::Array(vec![Frame::Integer(1), Frame::Integer(0)]));
+            assert!(is_error(&producer.run("LPUSH jobs new").await, "OOM"));
+            assert!(is_error(&poller.run("SET other value").await, "OOM"));
+            assert_eq!(poller.run(&format!("LPUSH jobs {job}")).await, Frame::Integer(length));
+            assert!(is_error(&poller.run("LPUSH jobs new").await, "OOM"));
+        }
+    });
+}
+
+#[test]
 fn moves_wait_for_room_without_locks_and_others_fail() {
     let is_full = Rc::new(Cell::new(false));
     let lacks_room = is_full.clone();

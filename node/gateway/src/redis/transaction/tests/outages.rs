@@ -4,6 +4,7 @@ mod in_doubt;
 mod long_locks;
 mod long_writes;
 mod pipelines;
+mod removals;
 mod slow_replicas;
 mod stalls;
 

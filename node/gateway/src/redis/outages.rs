@@ -1,0 +1,118 @@
+//! Repeats the writes that an outage has made fail, where an error would do more harm than a delay.
+//!
+//! Invariant (I-425): a write outwaits an outage only within a raised `max_wait`, or if it follows a
+//! [removal](super::removals). It is repeated only after a failure without effect, and only while its client
+//! is connected.
+
+use super::session::Session;
+use crate::cause::Cause;
+use crate::config::WAIT_MAX_DEFAULT;
+use crate::store::{DELAY_WAIT_MAX, StoreError};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause before a further attempt.
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// What a write's commands allow.
+#[derive(Clone, Copy)]
+pub(super) struct WriteTraits {
+    /// See [`may_run_late`](crate::store::may_run_late).
+    pub may_run_late: bool,
+    /// See [`Session::queues_due_job`].
+    pub queues_due_job: bool,
+}
+
+/// The waits of one write for the end of an outage.
+pub(super) struct OutageWait<'a> {
+    session: &'a Session,
+    /// Set once the write is known to follow a removal.
+    ends_at: Option<Instant>,
+}
+
+impl<'a> OutageWait<'a> {
+    pub(super) fn new(session: &'a Session) -> OutageWait<'a> {
+        OutageWait { session, ends_at: None }
+    }
+
+    /// Pauses after a write has failed for `cause`. `start_by` is its usual latest start. Returns the latest
+    /// start of another attempt, if it gets one.
+    pub(super) async fn outwait(
+        &mut self,
+        cause: Cause,
+        write: WriteTraits,
+        start_by: Instant,
+    ) -> Option<Instant> {
+        let session = self.session;
+        if !session.is_linearizable() {
+            return None;
+        }
+        if let Some(ends_at) = self.end_after_removal(cause, write, start_by) {
+            self.pause(ends_at).await?;
+            session.waits.restart();
+            return Some(session.waits.start_by(Instant::now()));
+        }
+        // An operator who has raised `max_wait` prefers waiting to errors.
+        let is_raised = session.store().config().wait_max > WAIT_MAX_DEFAULT;
+        if !is_raised || !matches!(cause, Cause::TooFewReplicas | Cause::TimedOut) {
+            return None;
+        }
+        self.pause(start_by).await.map(|()| start_by)
+    }
+
+    /// Replaces the failed `result` of a write with that of further attempts.
+    pub(super) async fn repeat<T>(
+        mut self,
+        write: WriteTraits,
+        start_by: Instant,
+        mut result: Result<T, StoreError>,
+        mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        while let Err(error) = &result
+            && let Some(start_by) = self.outwait(error.cause(), write, start_by).await
+        {
+            result = attempt(start_by).await;
+        }
+        result
+    }
+
+    fn end_after_removal(&mut self, cause: Cause, write: WriteTraits, start_by: Instant) -> Option<Instant> {
+        let session = self.session;
+        let may_end = match cause {
+            Cause::TooFewReplicas | Cause::TimedOut | Cause::NotServing => true,
+            // Replicas that have just returned are busy. An overloaded node must still shed load.
+            Cause::Overloaded => !session.store().has_admission_queue(),
+            Cause::DiskFull => write.queues_due_job,
+            _ => false,
+        };
+        // The library of a client that Sentinel sends elsewhere repeats the write there.
+        if !may_end || !session.is_awaiting(write.may_run_late) || session.must_move(true) {
+            return None;
+        }
+        if self.ends_at.is_none() && session.follows_removal(start_by) {
+            self.ends_at = Some(start_by.max(Instant::now() + DELAY_WAIT_MAX));
+            session.removals.waiting_writes.update(|count| count + 1);
+        }
+        self.ends_at
+    }
+
+    async fn pause(&self, ends_at: Instant) -> Option<()> {
+        let session = self.session;
+        if Instant::now() + PAUSE >= ends_at {
+            return None;
+        }
+        let paused = session.ending.run_until_cancelled(sleep(PAUSE));
+        session.store().wait_to_start(ends_at, paused).await.ok()?;
+        // After a stall of the process, the connection learns only later that its client has left.
+        session.store().outwait_stall().await;
+        session.is_known_connected().then_some(())
+    }
+}
+
+impl Drop for OutageWait<'_> {
+    fn drop(&mut self) {
+        if self.ends_at.is_some() {
+            self.session.removals.waiting_writes.update(|count| count - 1);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! The write with which a client stores a job that it has just removed outwaits an outage.
+
+use super::{HANDSHAKE, Onset, is_error, request, run, send};
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, sleep};
+
+const ONSETS: [Onset; 3] = [Onset::Refusal, Onset::LostRequest, Onset::LostReply];
+
+#[test]
+fn push_after_a_removal_outwaits_an_outage_and_runs_once() {
+    for removal in ["ZREM schedule due", "ZPOPMIN schedule", "LPOP jobs", "BLPOP jobs 1"] {
+        for onset in ONSETS {
+            run(async |poller, other, outage| {
+                other.run("ZADD schedule 1 due").await;
+                poller.run(removal).await;
+                outage.begin(onset, 20);
+                send(poller, "LPUSH queue due\r\nSADD queues queue\r\n").await;
+                assert_eq!(poller.read().await, Frame::Integer(1), "{removal}");
+                assert_eq!(poller.read().await, Frame::Integer(1), "{removal}");
+                assert_eq!(other.run("LLEN queue").await, Frame::Integer(1), "{removal}");
+            });
+        }
+    }
+}
+
+#[test]
+fn push_that_comes_into_doubt_late_in_an_outage_still_runs_once() {
+    run(async |poller, other, outage| {
+        poller.run("LPOP jobs").await;
+        outage.begin(Onset::Refusal, 20);
+        send(poller, "LPUSH queue a\r\n").await;
+        sleep(Duration::from_secs(15)).await;
+        outage.begin(Onset::LostReply, 15);
+        assert_eq!(poller.read().await, Frame::Integer(1));
+        assert_eq!(other.run("LLEN queue").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn block_on_another_connection_of_the_worker_outwaits_an_outage() {
+    let on_two_keys = (["HSET unacked job a", "ZADD index 1 job"], Onset::LostCommitReply);
+    let on_one_key = (["SADD taken a", "SCARD taken"], Onset::LostReply);
+    for (lines, lost_reply) in [on_two_keys, on_one_key] {
+        for onset in [Onset::Refusal, Onset::LostRequest, lost_reply] {
+            run(async |worker, recorder, outage| {
+                recorder.run(HANDSHAKE).await;
+                worker.run("BRPOP jobs 1").await;
+                outage.begin(onset, 35);
+                assert_eq!(recorder.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(1); 2]));
+            });
+        }
+    }
+}
+
+#[test]
+fn other_writes_fail_at_the_usual_time() {
+    let cases = [
+        ("nothing was removed", "LPOP empty", 0, "LPUSH queue a"),
+        ("the removal is old", "LPOP jobs", 3, "LPUSH queue a"),
+        ("the job was moved", "LMOVE jobs active LEFT LEFT", 0, "LPUSH queue a"),
+        ("the client may give up in silence", "LPOP jobs", 0, "SET key value"),
+    ];
+    for (case, removal, pause_s, write) in cases {
+        run(async |worker, _, outage| {
+            worker.run(removal).await;
+            sleep(Duration::from_secs(pause_s)).await;
+            outage.begin(Onset::Refusal, 20);
+            let sent = Instant::now();
+            assert!(is_error(&worker.run(write).await, "NOREPLICAS"), "{case}");
+            assert!(sent.elapsed() < Duration::from_secs(5), "{case}");
+        });
+    }
+}
+
+#[test]
+fn push_whose_client_has_left_is_not_repeated() {
+    run(async |poller, other, outage| {
+        poller.run("LPOP jobs").await;
+        outage.begin(Onset::Refusal, 20);
+        send(poller, "LPUSH queue a\r\n").await;
+        sleep(Duration::from_secs(10)).await;
+        poller.stream.shutdown().await.unwrap();
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(other.run("LLEN queue").await, Frame::Integer(0));
+    });
+}
