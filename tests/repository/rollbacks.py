@@ -1,9 +1,12 @@
 """A cluster that returns to copies of its data directories."""
 
+import os
 import re
 import shutil
+import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import processes
 from servers import Cluster, free_ports
@@ -41,10 +44,24 @@ def rolled_back_cluster(shared: Rig) -> None:
         profile = directory / "one-node.toml"
         addresses = f'addresses = ["127.0.0.1:{port}"]\ndiscover = false'
         profile.write_text(re.sub(r"addresses = .*", addresses, (directory / "client.toml").read_text()))
-        result = rig.attempt(present.line("backup", f"--profile {profile}"))
-        assert_refused(result, [UNAVAILABLE], "only 1 of 3 members")
+        line = present.line("backup", f"--profile {profile}")
+        with paused(directory, rig.cluster.names[1:]):
+            assert_refused(rig.attempt(line), [UNAVAILABLE], "only 1 of 3 members")
         assert len(present.generations()) == 1
 
-        assert "returned to an earlier state" in rig.attempt(present.line("backup")).stderr
+        assert "returned to an earlier state" in rig.attempt(line).stderr
+        present.back_up()
         present.assert_current()
         vanished._replace(rig=rig).assert_restores(saved, earlier)
+
+
+@contextmanager
+def paused(directory: Path, nodes: list[str]) -> Iterator[None]:
+    pids = [int((directory / node / "pid").read_text()) for node in nodes]
+    try:
+        for pid in pids:
+            os.kill(pid, signal.SIGSTOP)
+        yield
+    finally:
+        for pid in pids:
+            os.kill(pid, signal.SIGCONT)

@@ -9,7 +9,7 @@ pub use anser_model::ring::{
     BadNamePattern, Blocker, Guard, HeldHealing, HeldRemoval, JoinPolicy, JoinPolicyChange, MemberChange,
     NamePattern, NodeName, Warning, Weight,
 };
-use anser_model::ring::{Change, MemberChanges, MemberState, Record, Replicas};
+use anser_model::ring::{Change, ChangeId, MemberChanges, MemberState, Record, Replicas};
 use anser_model::{Key, KeyspaceId, KeyspaceName, NodeId, PartitionId, RingVersion};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Failure, Outcome};
@@ -62,6 +62,18 @@ impl Ring {
     pub fn feed_position(&self, keyspace: KeyspaceId, key: &Key) -> FeedPosition {
         let (partition, position) = self.record.position_of(keyspace, key);
         FeedPosition::of_key(partition, position.0, key, self.record.is_grouped(keyspace))
+    }
+
+    /// The IDs of the last requested changes, oldest first. This may change in any release.
+    #[doc(hidden)]
+    pub fn recent_changes(&self) -> &[ChangeId] {
+        &self.record.changes
+    }
+
+    /// The random seed of the cluster's key hash. This may change in any release.
+    #[doc(hidden)]
+    pub fn hash_seed(&self) -> u64 {
+        self.record.seed
     }
 
     /// The ring version. It increases by one with every change.

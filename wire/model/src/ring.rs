@@ -49,7 +49,7 @@ pub use maintenance::{MAINTENANCE_MS_MAX, MaintenanceWindow};
 pub use name_pattern::{BadNamePattern, NamePattern};
 pub use options::{KeyspaceOption, KeyspaceOptions, SetOrder};
 pub use placement::{Placement, PlacementError};
-pub use record::{BadRingRecord, ChangeId, Move, MoveProgress, Record};
+pub use record::{BadRingRecord, CHANGES_MAX, ChangeId, Move, MoveProgress, Record};
 pub use roster::{MemberState, RosterEntry, Weight};
 pub use sources::intersects_majorities;
 pub use standings::Confirmations;

@@ -22,7 +22,7 @@ mod timeline;
 use crate::bulk::saved::BackupPart;
 use crate::failure::Failure;
 pub use age::{AgeIdentity, encrypt};
-pub use ancestry::Ancestry;
+pub use ancestry::{Ancestry, RingHistory};
 use anser_proto::frame::MERGED_FRAME_BYTES_MAX;
 use bytes::Bytes;
 pub use defect::Defect;

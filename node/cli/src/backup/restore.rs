@@ -315,7 +315,7 @@ impl RestoreArgs {
             return;
         }
         // A failure costs only the advice.
-        let replacements = checked.replacements().await.unwrap_or_default();
+        let replacements = checked.replacements(created).await.unwrap_or_default();
         access::advise_grants(client, &rules, &replacements, created).await;
     }
 

@@ -11,7 +11,8 @@ mod moves;
 mod validation;
 
 pub use moves::{Move, MoveProgress};
-pub(super) use validation::{CHANGES_MAX, KEYSPACES_MAX};
+pub use validation::CHANGES_MAX;
+pub(super) use validation::KEYSPACES_MAX;
 
 use super::access::AccessList;
 use super::events::ClusterEvent;

@@ -65,13 +65,22 @@ impl Repository {
     /// (I-460).
     pub async fn find_access(
         &self,
+        on_loss: impl FnMut(AccessLoss),
+    ) -> Result<Option<(Generation, SavedAccess)>, Failure> {
+        self.find_access_before(u64::MAX, on_loss).await
+    }
+
+    /// Like [`Self::find_access`], among the generations below `end`.
+    pub async fn find_access_before(
+        &self,
+        end: u64,
         mut on_loss: impl FnMut(AccessLoss),
     ) -> Result<Option<(Generation, SavedAccess)>, Failure> {
         let mut newest: Option<(Generation, SavedAccess)> = None;
         let mut found = None;
         let mut recorded = None;
         let mut successor = None;
-        for number in self.generations().await?.into_iter().rev() {
+        for number in self.generations().await?.into_iter().rev().filter(|number| *number < end) {
             let generation = self.generation(number).await?;
             if generation.segments.is_empty() {
                 continue;

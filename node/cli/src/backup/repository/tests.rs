@@ -132,7 +132,8 @@ async fn annex_has_its_golden_bytes() {
         behind_ms: 54,
     });
     expected.ancestry = Ancestry::starting_at(55);
-    expected.ancestry.advance(&Ancestry::of_ring(56, &[(KeyspaceId(57), name.clone())], Some(b"ca")));
+    let changes = [anser_model::ring::ChangeId(58)];
+    expected.ancestry.advance(&RingHistory::new(56, &changes, &[(KeyspaceId(57), name.clone())], 59));
     expected.keyspaces[0].unread.in_round = true;
     expected.keyspaces[0].is_copied = true;
     expected.keyspaces[0].site_change = Some(SiteChange { from: Some("dc".to_owned()), before_ms: 37 });

@@ -19,7 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct SavedRules {
     /// When they were read from the cluster.
     pub time_ms: u64,
-    /// The cluster's ring version at that time. Files and the segments of release 0.6.0 lack it.
+    /// The cluster's ring version at that time. Files, the segments of release 0.6.0 and those
+    /// after a rollback lack it.
     pub ring_version: Option<u64>,
     /// Whether the repository may have lost newer ones.
     pub may_be_outdated: bool,
@@ -67,11 +68,13 @@ impl SavedRules {
         }
     }
 
-    /// Gives their earlier rights to the names that a rollback of the cluster has left unrestricted. They
-    /// could otherwise read a vanished keyspace once it is restored.
+    /// Repeats the revocations that a rollback of the cluster has undone, and gives their earlier rights to
+    /// the names that it has left unrestricted. They could otherwise read the data that is restored.
     pub fn restrict_again(&mut self, earlier: &SavedRules) {
         for (name, rights) in &earlier.rights {
-            self.rights.entry(name.clone()).or_insert_with(|| rights.clone());
+            if *rights == Rights::Revoked || !self.rights.contains_key(name) {
+                self.rights.insert(name.clone(), rights.clone());
+            }
         }
     }
 

@@ -274,7 +274,7 @@ impl<'a> CheckedRestore<'a> {
     pub async fn empty_replacements(&self, created: &[KeyspaceName]) -> Result<Vec<KeyspaceName>, Failure> {
         let level = self.options.consistency;
         let mut empty = Vec::new();
-        for name in self.replacements().await? {
+        for name in self.replacements(created).await? {
             if created.contains(&name) || !targets::holds_keys(self.client, &name, level).await? {
                 empty.push(name);
             }
@@ -282,15 +282,17 @@ impl<'a> CheckedRestore<'a> {
         Ok(empty)
     }
 
-    /// The keyspaces that replace a point's keyspace in the cluster that dropped it.
-    pub async fn replacements(&self) -> Result<Vec<KeyspaceName>, Failure> {
+    /// The keyspaces that replace a point's keyspace in the cluster that dropped it. After a rollback, one
+    /// that is just `created` can have the same ID.
+    pub async fn replacements(&self, created: &[KeyspaceName]) -> Result<Vec<KeyspaceName>, Failure> {
         let cluster_id = self.client.cluster().await?.id;
         let mut points: Vec<KeyspacePoint> = self.sources.iter().flat_map(OpenedBackup::points).collect();
         points.retain(|point| point.cluster_id == cluster_id);
         let mut replacements = Vec::new();
         for KeyspaceSpec { keyspace, .. } in KeyspaceSpec::all(self.client).await? {
             let name = keyspace.name;
-            if points.iter().any(|point| point.name == name && point.id != keyspace.id) {
+            let is_new = |point: &KeyspacePoint| point.id != keyspace.id || created.contains(&name);
+            if points.iter().any(|point| point.name == name && is_new(point)) {
                 replacements.push(name);
             }
         }

@@ -12,7 +12,7 @@ const CLUSTER_NAME_BYTES_MAX: usize = 63;
 /// Maximum number of MAC keys: the newest, and older ones whose tokens may still be in use.
 const MAC_KEYS_MAX: usize = 16;
 /// The number of recent change IDs that a record keeps.
-pub(in crate::ring) const CHANGES_MAX: usize = 64;
+pub const CHANGES_MAX: usize = 64;
 /// Maximum number of keyspaces. Each needs a Merkle tree per partition.
 pub(in crate::ring) const KEYSPACES_MAX: usize = 1000;
 

@@ -12,6 +12,7 @@ use crate::backup::format::SegmentItem;
 use crate::backup::repository::KeyspaceProgress;
 use crate::bulk::full_scan::{FullScan, FullScanArgs, Omissions, SnapshotChoice, Snapshots};
 use crate::bulk::saved::{BackupPart, SavedKey, SavedKeyspace};
+use crate::definition::KeyspaceSpec;
 use crate::failure::Failure;
 use crate::output;
 use crate::ring_error::explain;
@@ -114,7 +115,7 @@ impl<'a> Copier<'a> {
 
     /// The index of the next keyspace to copy.
     fn due(&self, appender: &Appender) -> Option<usize> {
-        neediest(&appender.progress.keyspaces, |known| {
+        least_recently_tried(&appender.progress.keyspaces, |known| {
             let is_unfinished = !known.is_read && (known.round.is_none() || known.behind_since.is_some());
             let is_due =
                 |attempt: &CopyAttempt| self.follows && is_unfinished && attempt.retry_at <= Instant::now();
@@ -276,11 +277,17 @@ impl<'a> RunningCopy<'a> {
     }
 }
 
-/// The index of the due keyspace with no point, or else with the oldest. A writer that restarts often thus
-/// reaches all of them.
-fn neediest(keyspaces: &[KeyspaceProgress], is_due: impl Fn(&KeyspaceProgress) -> bool) -> Option<usize> {
+/// The index of the due keyspace whose last copy began first, or that has had none. A writer that restarts
+/// often thus reaches all keyspaces, even if it never finishes one of them.
+fn least_recently_tried(
+    keyspaces: &[KeyspaceProgress],
+    is_due: impl Fn(&KeyspaceProgress) -> bool,
+) -> Option<usize> {
+    let tried_ms = |known: &KeyspaceProgress| {
+        known.round.map(|round| round.started_ms).max(known.behind_since.map(|start| start.time_ms))
+    };
     let due = keyspaces.iter().enumerate().filter(|(_, known)| is_due(known));
-    due.min_by_key(|(_, known)| known.round.map(|round| round.started_ms)).map(|(index, _)| index)
+    due.min_by_key(|(_, known)| tried_ms(known)).map(|(index, _)| index)
 }
 
 /// Sends every key of a keyspace, with the position that its feed would give it.
@@ -291,7 +298,11 @@ async fn scan(
     keyspace: SavedKeyspace,
     items: mpsc::Sender<SegmentItem>,
 ) -> Result<Omissions, Failure> {
-    let ring = explain(client, client.newest_ring().await).await?;
+    let mut ring = explain(client, client.ring().await).await?;
+    // Not always the newest ring, for which every copy would wait for the members that are down.
+    if KeyspaceSpec::all_in(&ring).iter().all(|known| known.keyspace.id != id) {
+        ring = explain(client, client.newest_ring().await).await?;
+    }
     let choice = if args.part == BackupPart::ALL { SnapshotChoice::Only } else { SnapshotChoice::Off };
     let mut snapshots = Snapshots::new(choice);
     snapshots.select(std::slice::from_ref(&keyspace), true);
@@ -309,17 +320,21 @@ async fn scan(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::repository::Point;
+    use crate::backup::repository::{Point, PointStart};
 
     #[test]
-    fn keyspace_without_a_point_is_copied_first_and_then_the_oldest() {
+    fn keyspace_without_a_point_is_copied_first_and_an_interrupted_copy_last() {
         let copied_at = |time_ms: Option<u64>| {
             let point = |started_ms| Point { first_segment: 1, last_segment: 1, started_ms, ended_ms: 9 };
             KeyspaceProgress { round: time_ms.map(point), ..KeyspaceProgress::new(KeyspaceId(1)) }
         };
-        let keyspaces = [Some(5), Some(3), None, None].map(copied_at);
-        assert_eq!(neediest(&keyspaces, |_| true), Some(2));
-        assert_eq!(neediest(&keyspaces, |known| known.round.is_some()), Some(1));
-        assert_eq!(neediest(&keyspaces, |_| false), None);
+        let mut keyspaces = [Some(5), Some(3), None, None].map(copied_at);
+        assert_eq!(least_recently_tried(&keyspaces, |_| true), Some(2));
+        assert_eq!(least_recently_tried(&keyspaces, |known| known.round.is_some()), Some(1));
+        assert_eq!(least_recently_tried(&keyspaces, |_| false), None);
+        for index in [1, 2, 3] {
+            keyspaces[index].behind_since = Some(PointStart { segment: 2, time_ms: 10 });
+        }
+        assert_eq!(least_recently_tried(&keyspaces, |_| true), Some(0));
     }
 }

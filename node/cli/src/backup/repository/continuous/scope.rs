@@ -5,7 +5,7 @@
 use super::RepositoryCommand;
 use crate::backup::access;
 use crate::backup::format::BackupHeader;
-use crate::backup::repository::{Ancestry, Progress, RepositoryScope, SiteChange};
+use crate::backup::repository::{Progress, RepositoryScope, RingHistory, SiteChange};
 use crate::bulk::preflight::no_keyspace;
 use crate::bulk::saved::SavedKeyspace;
 use crate::definition::KeyspaceSpec;
@@ -15,7 +15,12 @@ use crate::ring_error::explain;
 use anser_client::access::AccessList;
 use anser_client::{Client, KeyspaceName};
 use anser_model::KeyspaceId;
+use anser_proto::quorum::gossip::PeerState;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Within this time, a node learns the ring of the members that it reaches, and finds the others dead.
+const GOSSIP_WAIT: Duration = Duration::from_secs(10);
 
 /// The subject of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,7 +44,7 @@ pub(super) struct BackupScope {
     pub access_omitted: Option<Failure>,
     /// The access rules are those of this version, or of a later one.
     pub ring_version: u64,
-    pub ancestry: Ancestry,
+    pub history: RingHistory,
 }
 
 /// What a new generation inherits of a saved keyspace.
@@ -61,8 +66,6 @@ impl BackupScope {
         let mut keyspaces = KeyspaceSpec::all_in(&ring);
         let existing = keyspaces.iter().map(|known| known.keyspace.id).collect();
         let names: Vec<_> = keyspaces.iter().map(|it| (it.keyspace.id, it.keyspace.name.clone())).collect();
-        // The repository does not have the CA's certificate. A profile from a pipe cannot be read again.
-        let authority = command.client.host_profile().ok().and_then(|profile| std::fs::read(profile.ca).ok());
         let named = &command.keyspaces;
         keyspaces.retain(|known| named.is_empty() || named.contains(&known.keyspace.name));
         keyspaces.sort_by_key(|known| known.keyspace.id);
@@ -99,7 +102,7 @@ impl BackupScope {
             saved: BTreeMap::new(),
             access_omitted,
             ring_version: ring.step(),
-            ancestry: Ancestry::of_ring(ring.step(), &names, authority.as_deref()),
+            history: RingHistory::new(ring.step(), ring.recent_changes(), &names, ring.hash_seed()),
         })
     }
 
@@ -190,7 +193,7 @@ impl BackupScope {
 
     /// Whether the cluster has been rolled back since a generation got to `progress`.
     pub fn undoes(&self, progress: &Progress) -> bool {
-        progress.ancestry.is_undone_in(&self.ancestry)
+        progress.ancestry.is_undone_in(&self.history)
     }
 
     /// Whether a saved keyspace still exists, but is no longer selected.
@@ -215,18 +218,26 @@ impl BackupScope {
     }
 }
 
-/// Fails unless most members answer. The ring of a member that has missed a change looks like a rollback.
+/// Returns once the ring that the client gets is that of most members, or else fails. The ring of a member
+/// that has missed a change looks like a rollback.
 pub(super) async fn check_majority(client: &Client) -> Result<(), Failure> {
     let mut members = explain(client, client.ring().await).await?.members();
     members.retain(|member| !member.is_away);
     let silent = client.undelivered_hints(&[]).await.silent;
-    let answers = members.iter().filter(|member| !silent.contains(&member.name)).count();
-    if answers > members.len() / 2 {
+    if members.iter().filter(|member| !silent.contains(&member.name)).count() > members.len() / 2 {
+        return Ok(());
+    }
+    // The profile may lead to a single node, which must then be in touch with the others.
+    tokio::time::sleep(GOSSIP_WAIT).await;
+    let mut views = client.cluster().await?.members;
+    views.retain(|view| view.state == PeerState::Alive && members.iter().any(|it| it.name == view.name));
+    if views.len() > members.len() / 2 {
         return Ok(());
     }
     let line = format!(
-        "the nodes show an earlier state of the cluster than the repository has, but only {answers} of {} members \
-         answer; start the others, or use a profile that reaches them",
+        "the nodes show an earlier state of the cluster than the repository has, but only {} of {} members are \
+         up; start the others, or use a new repository",
+        views.len(),
         members.len()
     );
     Err(Failure::new(FailureKind::Unavailable, line))

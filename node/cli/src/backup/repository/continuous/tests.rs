@@ -16,7 +16,7 @@ use super::scope::BackupScope;
 use super::*;
 use crate::backup::format::SegmentItem;
 use crate::backup::format::fuzzing::segment_header;
-use crate::backup::repository::{Ancestry, Preamble, Repository, RepositoryScope, SegmentKind, Timeline};
+use crate::backup::repository::{Preamble, Repository, RepositoryScope, RingHistory, SegmentKind, Timeline};
 use crate::bulk::saved::BackupPart;
 use crate::bulk::saved::{Piece, SavedKey};
 use crate::clock::now_ms;
@@ -50,7 +50,7 @@ fn scope() -> BackupScope {
         saved: BTreeMap::new(),
         access_omitted: None,
         ring_version: 1,
-        ancestry: Ancestry::default(),
+        history: RingHistory::default(),
     }
 }
 

@@ -8,6 +8,7 @@ use super::segments::header_of;
 use crate::backup::format::BackupHeader;
 use crate::backup::repository::search::{
     Choice, Damage, GenerationView, Loss, NoChoice, PointChoice, PointQuery, StoredPoint, Survey, choose,
+    end_ms,
 };
 use crate::backup::repository::{
     AgeIdentity, KeyspaceProgress, Progress, Repository, SegmentKind, SiteChange,
@@ -301,38 +302,34 @@ impl PartSelection {
             return Ok(of_point);
         }
         let repository = self.survey.repository.clone();
-        let Some(newest) = SegmentRules::newest(&repository, &options.identities, damaged).await? else {
-            return Ok(of_point);
-        };
-        let mut dropped = self.keyspaces(options);
-        let is_undone = self.leading().is_some_and(|(generation, _)| newest.undoes(generation));
-        // An ID that the newest rules do not name can belong to any keyspace.
-        let may_have_vanished = is_undone
-            && dropped.iter().any(|keyspace| newest.name_of(keyspace.id) != Some(&keyspace.definition.name));
-        dropped.retain(|keyspace| {
-            let is_reused = newest.name_of(keyspace.id).is_some_and(|name| *name != keyspace.definition.name);
-            newest.follows_drop(keyspace.id) || (is_undone && is_reused)
-        });
-        let mut rules = newest.rules.clone();
-        let access = self.leading().and_then(|(generation, state)| Some((generation, state.access?.segment)));
-        if let Some((generation, segment)) = access.filter(|_| may_have_vanished || !dropped.is_empty()) {
+        let leading = self.leading().map(|(generation, state)| (generation, state.access));
+        // Without a point, no rollback follows it.
+        let (generation, access) = leading.unwrap_or((u64::MAX - 1, None));
+        let later = SegmentRules::since(&repository, generation, &options.identities, damaged).await?;
+        let keyspaces: Vec<_> = self.keyspaces(options).iter().map(SelectedKeyspace::identity).collect();
+        let mut rules = of_point;
+        if let Some(access) = access
+            && later.first().is_some_and(|first| first.need_earlier(generation, &keyspaces))
+        {
             let listing = self.survey.listing(generation).await?;
             // Older rules can have a grant that was withdrawn before the point.
             let on_damage = |rules| damaged.push(rules);
-            let earlier =
-                SegmentRules::at(&repository, listing, segment, &options.identities, on_damage).await?;
-            let earlier = earlier.map_or(of_point, |earlier| earlier.rules);
-            if may_have_vanished {
-                rules.restrict_again(&earlier);
-            }
-            for name in dropped.iter().map(|keyspace| &keyspace.definition.name) {
-                if newest.covers(name) {
-                    rules.keep_replaced(name, &earlier);
-                } else {
-                    rules.revive(name, &earlier);
-                }
-            }
+            let saved =
+                SegmentRules::at(&repository, listing, access.segment, &options.identities, on_damage)
+                    .await?;
+            rules = saved.map_or(rules, |saved| saved.rules);
         }
-        Ok(rules)
+        Ok(later.iter().fold(rules, |earlier, next| next.completed(&earlier, generation, &keyspaces)))
+    }
+
+    /// The end of the last point before the rollback of the cluster that precedes the chosen points.
+    pub fn rolled_back_ms(&self) -> Option<u64> {
+        let first = self.leading()?.1.ancestry.first_generation;
+        let earlier = self.views.iter().filter(|view| view.number < first);
+        earlier
+            .filter_map(|view| {
+                end_ms(view.intact_rounds.as_ref()?).max(view.intact_exacts.as_ref().and_then(end_ms))
+            })
+            .max()
     }
 }

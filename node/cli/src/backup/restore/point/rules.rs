@@ -1,7 +1,8 @@
 //! Finds the access rules that a restore applies.
 //!
 //! They are the newest intact ones, so that an earlier point does not readmit a revoked name. Only a keyspace
-//! that has been dropped since takes its grants from the point.
+//! that has been dropped since takes its grants from the point. A rollback of the cluster undoes rules, so a
+//! point from before it also gets the restrictions of the last rules before it.
 //!
 //! Invariant (I-482): a damaged segment counts as a loss of rules, unless an intact one has its ring version.
 
@@ -77,14 +78,35 @@ impl DamagedRules {
 }
 
 impl SegmentRules {
-    /// The newest intact rules. `damaged` gets the newer ones.
-    pub async fn newest(
+    /// The last rules before each rollback that follows a generation, and then the newest rules.
+    pub async fn since(
         repository: &Repository,
+        generation: u64,
+        identities: &[AgeIdentity],
+        damaged: &mut Vec<DamagedRules>,
+    ) -> Result<Vec<SegmentRules>, Failure> {
+        let mut found = Vec::new();
+        let mut end = u64::MAX;
+        // Each pass lowers `end`, so the loop ends.
+        while generation < end
+            && let Some(rules) = SegmentRules::newest(repository, end, identities, damaged).await?
+        {
+            end = rules.progress.ancestry.first_generation.min(end - 1);
+            found.push(rules);
+        }
+        found.reverse();
+        Ok(found)
+    }
+
+    /// The newest intact rules of the generations below `end`. `damaged` gets the newer ones.
+    async fn newest(
+        repository: &Repository,
+        end: u64,
         identities: &[AgeIdentity],
         damaged: &mut Vec<DamagedRules>,
     ) -> Result<Option<SegmentRules>, Failure> {
         let mut losses = Vec::new();
-        let found = repository.find_access(|loss| losses.push(loss)).await?;
+        let found = repository.find_access_before(end, |loss| losses.push(loss)).await?;
         for loss in losses {
             let has_saved_rules = found.is_some() || matches!(loss, AccessLoss::Recorded { .. });
             let rules = DamagedRules::from(loss);
@@ -96,7 +118,7 @@ impl SegmentRules {
         let intact = SegmentRules::at(repository, &generation, access.segment, identities, on_damage).await?;
         // Any change of the rules raises the ring version, which the preamble of a damaged body still shows.
         if !newer.is_empty()
-            && let Some(version) = intact.as_ref().and_then(|intact| intact.rules.ring_version)
+            && let Some(version) = intact.as_ref().and_then(|intact| intact.progress.ring_version)
             && let Ok(preamble) = repository.preamble(&generation, access.segment).await
             && preamble.progress.ring_version == Some(version)
         {
@@ -121,9 +143,12 @@ impl SegmentRules {
                     Some(access) if access.segment == number => {
                         let header = header_of(&segment, identities).await?;
                         let mut rules = SavedRules::of_segment(&header, access.time_ms);
-                        rules.ring_version = segment.preamble.progress.ring_version;
+                        let progress = segment.preamble.progress;
+                        // Another part may have a higher version from before a rollback.
+                        rules.ring_version =
+                            progress.ring_version.filter(|_| progress.ancestry.first_generation == 0);
                         let names = header.keyspaces.into_iter().map(|saved| saved.name).collect();
-                        return Ok(Some(SegmentRules { rules, names, progress: segment.preamble.progress }));
+                        return Ok(Some(SegmentRules { rules, names, progress }));
                     }
                     // Its writer could not read the rules. It names the last segment that has them.
                     earlier => earlier.map_or(0, |access| access.segment),
@@ -141,23 +166,45 @@ impl SegmentRules {
         Ok(None)
     }
 
-    /// Whether these rules are from after a keyspace was dropped, and not just left out of the backup.
-    pub fn follows_drop(&self, id: KeyspaceId) -> bool {
-        !self.progress.existing.contains(&id) && self.progress.keyspaces.iter().all(|known| known.id != id)
+    /// Whether these rules need earlier ones, for keyspaces of a point in this generation.
+    pub fn need_earlier(&self, generation: u64, keyspaces: &[(KeyspaceId, KeyspaceName)]) -> bool {
+        self.undo(generation) || keyspaces.iter().any(|(id, name)| self.lack(generation, *id, name))
+    }
+
+    /// These rules, with what they lack of `earlier` ones for keyspaces of a point in this generation.
+    pub fn completed(
+        &self,
+        earlier: &SavedRules,
+        generation: u64,
+        keyspaces: &[(KeyspaceId, KeyspaceName)],
+    ) -> SavedRules {
+        let mut rules = self.rules.clone();
+        if self.undo(generation) {
+            rules.restrict_again(earlier);
+        }
+        for (_, name) in keyspaces.iter().filter(|(id, name)| self.lack(generation, *id, name)) {
+            if self.names.contains(name) || !self.rules.grants_of(name).is_empty() {
+                rules.keep_replaced(name, earlier);
+            } else {
+                rules.revive(name, earlier);
+            }
+        }
+        rules
     }
 
     /// Whether the cluster was rolled back between this generation and these rules.
-    pub fn undoes(&self, generation: u64) -> bool {
+    fn undo(&self, generation: u64) -> bool {
         generation < self.progress.ancestry.first_generation
     }
 
-    /// The name of the keyspace with this ID, if the segment saves it.
-    pub fn name_of(&self, id: KeyspaceId) -> Option<&KeyspaceName> {
-        self.names.get(self.progress.keyspaces.iter().position(|known| known.id == id)?)
-    }
-
-    /// Whether these rules know a keyspace of this name.
-    pub fn covers(&self, name: &KeyspaceName) -> bool {
-        self.names.contains(name) || !self.rules.grants_of(name).is_empty()
+    /// Whether a keyspace of this generation has been dropped or has vanished, and is not just left out.
+    fn lack(&self, generation: u64, id: KeyspaceId, name: &KeyspaceName) -> bool {
+        let index = self.progress.keyspaces.iter().position(|known| known.id == id);
+        if self.undo(generation) {
+            // An ID that is not saved can belong to any keyspace.
+            index.and_then(|index| self.names.get(index)) != Some(name)
+        } else {
+            index.is_none() && !self.progress.existing.contains(&id)
+        }
     }
 }

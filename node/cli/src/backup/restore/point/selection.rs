@@ -187,6 +187,8 @@ impl PointSelection {
         }
         if let Some(options) = self.intact_time().await? {
             statements.push(format!("the newest intact state is restored by {options}"));
+        } else if let Some(options) = self.time_before_rollback().await? {
+            statements.push(format!("the state before the cluster's rollback is restored by {options}"));
         }
         Ok(Some(Failure::usage(statements.join("; "))))
     }
@@ -220,6 +222,14 @@ impl PointSelection {
             }
         }
         Ok(None)
+    }
+
+    /// The options for the last time before a rollback of the cluster, if a keyspace has had no point since.
+    async fn time_before_rollback(&mut self) -> Result<Option<String>, Failure> {
+        let is_unsaved = self.keyspaces().iter().any(|keyspace| !keyspace.has_round);
+        let time_ms = self.parts.iter().filter_map(PartSelection::rolled_back_ms).max();
+        let Some(time_ms) = time_ms.filter(|_| is_unsaved) else { return Ok(None) };
+        Ok(self.try_time(time_ms).await?.map(|(options, _)| options))
     }
 
     /// The options that select the same points again.

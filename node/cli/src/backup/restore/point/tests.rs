@@ -395,7 +395,7 @@ async fn access_rules_are_sought_before_a_damaged_generation() {
     std::fs::write(damaged.join("0000000001"), "damaged").unwrap();
     let repository = Repository::open(history.url()).unwrap();
     let mut damaged = Vec::new();
-    assert!(rules::SegmentRules::newest(&repository, &[], &mut damaged).await.unwrap().is_some());
+    assert_eq!(rules::SegmentRules::since(&repository, 1, &[], &mut damaged).await.unwrap().len(), 1);
     assert_eq!(damaged.len(), 1);
 }
 

@@ -36,7 +36,7 @@ impl Appender {
         self.progress.scope = scope.kind;
         self.progress.ring_version = Some(scope.ring_version);
         self.progress.existing.clone_from(&scope.existing);
-        self.progress.ancestry.advance(&scope.ancestry);
+        self.progress.ancestry.advance(&scope.history);
         let earlier = mem::take(&mut self.progress.keyspaces);
         for &id in &scope.ids {
             let is_copied = scope.is_copied(id);

@@ -5,7 +5,7 @@ use anser_model::KeyspaceName;
 
 fn with_name(name: &str) -> BackupScope {
     let names = [(KeyspaceId(1), KeyspaceName::new(name).unwrap())];
-    BackupScope { ancestry: Ancestry::of_ring(1, &names, Some(b"ca")), ..scope() }
+    BackupScope { history: RingHistory::new(1, &[], &names, 1), ..scope() }
 }
 
 #[tokio::test]

@@ -29,6 +29,7 @@ async fn unfinished_keyspace_takes_no_point_from_before_a_rollback() {
     history.append(Round, vec![BatchEnd]);
     let failure = history.select(Round, 11, false).await.err().unwrap();
     assert!(failure.line.contains("keyspace public is not restored"), "{failure}");
+    assert!(failure.line.ends_with("restored by --before 1970-01-01T00:00:00.001Z"), "{failure}");
     assert_eq!(history.restore(Round, 1).await, "a=secret");
 }
 
@@ -39,5 +40,53 @@ async fn vanished_keyspace_takes_its_grants_and_restrictions_from_the_point() {
     let rules = history.verified(Round, 1).await.unwrap().rules();
     for keyspace in ["secret", "pages"] {
         assert_eq!(rules.grants_of(&KeyspaceName::new(keyspace).unwrap()).len(), 1, "{keyspace}");
+    }
+}
+
+fn set_rules(history: &mut History, rights: &serde_json::Value) {
+    history.access = serde_json::from_str(&rights.to_string()).unwrap();
+}
+
+async fn grantees(history: &History, before_ms: u64) -> Vec<String> {
+    let rules = history.verified(Round, before_ms).await.unwrap().rules();
+    let grants = rules.grants_of(&KeyspaceName::new("secret").unwrap());
+    grants.iter().map(|(name, _)| name.to_string()).collect()
+}
+
+#[tokio::test]
+async fn vanished_keyspace_keeps_its_grants_if_an_unsaved_one_has_its_id() {
+    let mut history = rolled_back();
+    set_rules(&mut history, &json!({ "payroll": { "Granted": { "pages": "Read" } } }));
+    history.last.progress.keyspaces[0].id = KeyspaceId(2);
+    history.last.progress.existing = vec![KeyspaceId(1), KeyspaceId(2)];
+    history.append(Round, vec![BatchEnd]);
+    assert_eq!(grantees(&history, 1).await, ["payroll"]);
+}
+
+#[tokio::test]
+async fn rollbacks_undo_no_revocation_and_no_withdrawal_for_an_earlier_point() {
+    let granted = json!({ "Granted": { "secret": "Write" } });
+    let restricted = json!({ "Granted": { "pages": "Read" } });
+    let after_rollback = [
+        ("public", json!({})),
+        ("public", json!({ "fired": restricted, "moved": restricted, "payroll": restricted })),
+        ("secret", json!({ "fired": granted, "payroll": granted })),
+    ];
+    for (name, rights) in after_rollback {
+        let mut history = History::new();
+        history.name = Some("secret");
+        set_rules(&mut history, &json!({ "fired": granted, "moved": granted, "payroll": granted }));
+        history.append(Round, vec![put("a", "secret"), BatchEnd]);
+        set_rules(&mut history, &json!({ "fired": "Revoked", "moved": restricted, "payroll": granted }));
+        history.append(Round, vec![BatchEnd]);
+        history.name = Some(name);
+        set_rules(&mut history, &rights);
+        for generation in [2, 3] {
+            history.start_generation();
+            history.last.progress.ancestry = Ancestry::starting_at(generation);
+            history.start_ms = generation * 10;
+            history.append(Round, vec![BatchEnd]);
+            assert_eq!(grantees(&history, 1).await, ["payroll"], "{name} {rights}");
+        }
     }
 }
