@@ -39,6 +39,9 @@ def check_values(url: str) -> None:
     versions = get("default", "siblings", client=client).versions
     assert sorted(b64decode(version.value_base64) for version in versions) == sorted(VALUES)
     assert get("default", "absent", client=client).type_ == "urn:anser:problem:key-not-found"
+    entry = importlib.import_module("generated.api.keys.get_entry").sync
+    for key, count in [("absent", 0), ("a/b c", 1), ("siblings", len(VALUES))]:
+        assert len(entry("default", key, client=client).versions) == count
 
 
 def main() -> None:

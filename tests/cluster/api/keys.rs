@@ -16,6 +16,7 @@ fn api_serves_the_whole_data_model() {
     let http = &mut Http::open(cluster.nodes[0].http);
     keys_and_values_are_any_bytes(&cluster, http);
     siblings_are_returned_limited_and_resolved(&cluster, http);
+    entry_has_one_shape(&cluster, http);
     conditions_compare_revisions(http);
     weak_and_listed_tags_are_conditions(http);
     expiry_is_read_and_kept(&cluster, http);
@@ -38,6 +39,7 @@ fn api_serves_the_whole_data_model() {
     assert_eq!(refused.headers["retry-after"], "1");
     assert_eq!(refused.json()["type"], "urn:anser:problem:too-few-replicas");
     http.get("kv/default/absent").expect(404);
+    http.get("entry/default/absent?consistency=all").expect(503);
     event_source_is_invited_to_reconnect(&cluster);
     assert_eq!(cluster.nodes[0].metric("anser_api_responses_total", &[("status", "504")]), 1.0);
 }
@@ -71,6 +73,38 @@ fn siblings_are_returned_limited_and_resolved(cluster: &TestCluster, http: &mut 
     http.put("kv/default/other", &[&context], b"").refused(400, "context");
     http.put("kv/default/cart", &[&context], b"merged").expect(200);
     assert_eq!(http.get("kv/default/cart").expect(200).body, b"merged");
+}
+
+fn entry_has_one_shape(cluster: &TestCluster, http: &mut Http) {
+    const KEY: &str = "default/a/entry?consistency=all";
+    fn read(http: &mut Http, versions: usize) -> Value {
+        let entry = http.get(&format!("entry/{KEY}")).expect(200).json();
+        assert_eq!(entry["versions"].as_array().unwrap().len(), versions, "{entry}");
+        assert_eq!(entry["found"], versions > 0);
+        assert_eq!(entry["key"], "a/entry");
+        entry
+    }
+    let context = |entry: &Value| format!("Anser-Context: {}", entry["context"].as_str().unwrap());
+
+    let absent = read(http, 0);
+    http.put(&format!("kv/{KEY}"), &[&context(&absent)], b"milk").expect(200);
+    assert_eq!(read(http, 1)["versions"][0]["value"], "milk");
+    http.put(&format!("kv/{KEY}"), &[&context(&absent)], b"\xff").expect(200);
+    let conflict = read(http, 2);
+    assert_eq!(conflict["versions"], cluster.cli("get default/a/entry --json").exits(5).json()["versions"]);
+    http.put(&format!("kv/{KEY}"), &[&context(&conflict)], b"merged").expect(200);
+    assert_eq!(read(http, 1)["versions"][0]["value"], "merged");
+
+    let written = http.put("kv/leases/entry", &[], b"1").expect(200).json();
+    let lease = http.get("entry/leases/entry").expect(200).json();
+    assert_eq!(lease["revision"], written["revision"]);
+    assert!(lease["versions"][0]["expires_at_ms"].is_u64(), "{lease}");
+
+    // A mistake must not look like an absent key.
+    http.get("entry/missing/entry").refused(400, "no keyspace missing");
+    http.get("entry/default/").refused(400, "the key is empty");
+    http.get("entry/default/entry?consistancy=all").refused(400, "no parameter");
+    http.call("PUT /v1/entry/default/entry", &[], b"").refused(405, "/v1/kv/");
 }
 
 fn conditions_compare_revisions(http: &mut Http) {

@@ -17,6 +17,8 @@ const REQUESTS: &[(&str, &str, &[&str])] = &[
     ("a get", "GET /v1/kv/default/web?timeout=30s", &[]),
     ("a put of a sibling", "PUT /v1/kv/default/web?consistency=all&timeout=30s", &["Anser-Context: none"]),
     ("a get of siblings", "GET /v1/kv/default/web?timeout=30s", &[]),
+    ("an entry", "GET /v1/entry/default/web?timeout=30s", &[]),
+    ("an entry of an absent key", "GET /v1/entry/default/absent?timeout=30s", &[]),
     ("a delete", "DELETE /v1/kv/default/web?timeout=30s", &[]),
     ("a get of an absent key", "GET /v1/kv/default/absent?timeout=30s", &[]),
     ("a conditional put", "PUT /v1/kv/bank/web?timeout=30s", &["If-None-Match: *"]),

@@ -1,9 +1,11 @@
 //! Reads, writes and deletes one key.
 
+use super::buffers::Buffers;
 use super::call::{ApiCall, single_header};
 use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::etags::{Tags, etag};
 use super::expiry::{EXPIRES_AT, RequestedExpiry};
+use super::json_text::JsonBody;
 use super::json_writer::{JsonWriter, value_bytes};
 use super::openapi::{
     ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, IdempotencyHeader, KeyPath, RawValue,
@@ -38,7 +40,8 @@ enum Guard {
 
 /// Read a key
 ///
-/// A map, set, sorted set, list or stream is returned as JSON text.
+/// A map, set, sorted set, list or stream is returned as JSON text. Many HTTP libraries take status 300 for a
+/// success, so either check for it, or read `/v1/entry/{keyspace}/{key}`.
 #[utoipa::path(
     get,
     path = "/v1/kv/{keyspace}/{key}",
@@ -86,10 +89,8 @@ pub(super) async fn get_key(call: ApiCall) -> Result<Response, Problem> {
             response
         }
         siblings => {
-            let mut writer = JsonWriter::new(&api.buffers);
-            writer.reserve(value_bytes(siblings))?;
-            writer.text.push(FoundJson::new(&scope.keyspace.name, &key, siblings, &context, receipt));
-            let body = writer.finish()?;
+            let found = || FoundJson::new(&scope.keyspace.name, &key, siblings, &context, receipt);
+            let body = found_body(&api.buffers, siblings, found)?;
             // Boxed, so that it does not enlarge the future of every get.
             let response = Box::pin(body.into_response()).await;
             (StatusCode::MULTIPLE_CHOICES, response).into_response()
@@ -100,6 +101,39 @@ pub(super) async fn get_key(call: ApiCall) -> Result<Response, Problem> {
         response.headers_mut().insert(&EXPIRES_AT, HeaderValue::from(*at_ms));
     }
     Ok(response)
+}
+
+/// Read a key as a document
+///
+/// The response has the same status and shape whether the key is absent, has one value, or has siblings.
+// A route of its own, and not a parameter: a generated client decodes each status of a route as one type.
+#[utoipa::path(
+    get,
+    path = "/v1/entry/{keyspace}/{key}",
+    tag = "keys",
+    params(KeyPath, RequestOptions),
+    responses((status = 200, description = "The key's versions, if any, and its context.", body = FoundJson)),
+)]
+pub(super) async fn get_entry(call: ApiCall) -> Result<Response, Problem> {
+    let key = call.key()?;
+    let ApiCall { api, scope, query, .. } = call;
+    query.finish()?;
+    let GetReply { versions, context, receipt } = scope.get(&key).await?;
+    let found = || FoundJson::new(&scope.keyspace.name, &key, &versions, &context, receipt);
+    let body = found_body(&api.buffers, &versions, found)?;
+    Ok(body.into_response().await)
+}
+
+/// Builds the document of a read, once the memory for its `versions` is reserved.
+fn found_body(
+    buffers: &Buffers,
+    versions: &[ShownVersion],
+    build: impl FnOnce() -> FoundJson,
+) -> Result<JsonBody, Problem> {
+    let mut writer = JsonWriter::new(buffers);
+    writer.reserve(value_bytes(versions))?;
+    writer.text.push(build());
+    writer.finish()
 }
 
 /// Write a key

@@ -29,6 +29,7 @@ use utoipa::OpenApi;
     ),
     paths(
         keys::get_key,
+        keys::get_entry,
         keys::put_key,
         keys::delete_key,
         batch::run_batch,
@@ -84,6 +85,8 @@ pub(super) fn router() -> Router {
         // An empty key is a mistake, which must not look like a missing key.
         .route("/v1/kv/{keyspace}/", key)
         .route("/v1/kv/{keyspace}", get(Local(pages::list_keys)))
+        .route("/v1/entry/{keyspace}/{*key}", get(Local(keys::get_entry)))
+        .route("/v1/entry/{keyspace}/", get(Local(keys::get_entry)))
         .route("/v1/batch/{keyspace}", post(Local(batch::run_batch)))
         .route("/v1/watch/{keyspace}/{*key}", get(Local(watches::watch_key)))
         .route("/v1/watch/{keyspace}", get(Local(watches::watch_range)))
