@@ -1,11 +1,8 @@
 // The JavaScript client against a cluster that `run.py` starts.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import net from "node:net";
 import { once } from "node:events";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import process from "node:process";
 import { test } from "node:test";
 import * as anser from "../../wire/javascript/src/index.js";
@@ -229,27 +226,41 @@ check("an atomic batch is not repeated", async ({ bankAt, key }) => {
   await assert.rejects(batch, anser.UnknownOutcome);
 });
 
-test("a profile may have comments, literal strings and long arrays", () => {
-  const directory = mkdtempSync(join(tmpdir(), "anser-"));
-  const path = join(directory, "client.toml");
-  const lines = [
-    '[cluster] # addresses = ["old:1"]',
-    "addresses = [",
-    '  "[::1]:7400", # "old:2"',
-    "  'n2.example.net:7400',",
-    "]",
-    "discover = false",
-    "[tls]",
-    "ca = 'a#=.pem'",
-    'cert = "a#=.pem"',
-    'key = "a#=.pem"',
+check("the revision of an absent key is a condition", async ({ bank, key }) => {
+  const { revision } = await bank.delete(key);
+  const refusal = await bank.put(key, 1, { ifRevision: "1" }).catch((error) => error);
+  await bank.put(key, 2);
+  for (const ifRevision of [revision, refusal.revision]) {
+    await assert.rejects(bank.put(key, 3, { ifRevision }), anser.ConditionFailed);
+  }
+});
+
+check("a mistake writes nothing", async ({ db, bank, key }) => {
+  await bank.put(key, 1);
+  const blobs = db.keyspace("bank", anser.BYTES);
+  const mistakes = [
+    // @ts-expect-error The option is misspelled.
+    () => bank.put(key, 2, { if_revision: "1" }),
+    // @ts-expect-error So is the field.
+    () => bank.batch([{ op: "delete", key, revision: "1" }]),
+    // @ts-expect-error It is not a duration.
+    () => bank.put(key, 2, { ttlMs: null }),
+    // @ts-expect-error There is no new value.
+    () => blobs.update(key, () => {}),
+    // @ts-expect-error These are not bytes.
+    () => blobs.put(key, 2),
+    // @ts-expect-error The cursor is an option.
+    () => bank.feed("now").next(),
+    // @ts-expect-error The group comes first.
+    () => bank.range({ prefix: key }).next(),
   ];
-  writeFileSync(path, lines.join("\n"));
-  writeFileSync(join(directory, "a#=.pem"), "pem");
-  assert.deepEqual(anser.readProfile({ path, port: 7480 }), {
-    urls: ["https://[::1]:7480", "https://n2.example.net:7480"],
-    tls: { ca: "pem", cert: "pem", key: "pem" },
-  });
-  assert.throws(() => anser.readProfile({ path }), /pass `port`/);
-  rmSync(directory, { recursive: true });
+  for (const mistake of mistakes) await assert.rejects(mistake, TypeError);
+  assert.equal(await bank.get(key), 1);
+});
+
+check("an infinite TTL overrides the keyspace's", async ({ bank, key }) => {
+  await bank.put(key, 1);
+  assert.ok((await bank.read(key)).expiresAtMs);
+  await bank.put(key, 1, { ttlMs: Infinity });
+  assert.equal((await bank.read(key)).expiresAtMs, undefined);
 });

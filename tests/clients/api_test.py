@@ -1,13 +1,12 @@
 """The Python client against a cluster that `run.py` starts."""
 
 import asyncio
+import math
 import os
 import socket
-import tempfile
 import time
 import unittest
 from contextlib import aclosing, closing
-from pathlib import Path
 
 import anser
 from anser import Delete, Get, Put
@@ -166,10 +165,21 @@ class Operations(unittest.TestCase):
 
         asyncio.run(run())
 
-    def test_profile_of_another_cluster_needs_a_port(self) -> None:
-        file = Path(self.enterContext(tempfile.TemporaryDirectory()), "client.toml")
-        file.write_text(Path(os.environ["ANSER_PROFILE"]).read_text())
-        self.assertRaisesRegex(ValueError, "pass `port`", anser.read_profile, file)
+    def test_change_without_a_result_writes_nothing(self) -> None:
+        self.bank.put(self.key, ["milk"])
+        with self.assertRaisesRegex(TypeError, "must return"):
+            self.bank.update(self.key, lambda cart: (cart or []).append("eggs"))
+        self.assertEqual(self.bank.get(self.key), ["milk"])
+
+    def test_infinite_ttl_overrides_that_of_the_keyspace(self) -> None:
+        self.bank.put(self.key, 1)
+        self.assertIsNotNone(self.bank.read(self.key).expires_at_ms)
+        self.bank.put(self.key, 1, ttl=math.inf)
+        self.assertIsNone(self.bank.read(self.key).expires_at_ms)
+
+    def test_watch_reports_the_exact_key(self) -> None:
+        with closing(self.bank.watch("\udcff")) as watch:
+            self.assertEqual(next(watch).key, "\udcff")
 
 
 if __name__ == "__main__":

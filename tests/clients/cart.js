@@ -31,7 +31,8 @@ async function write(writer) {
       await carts.update(KEY, (cart = []) => [...cart, item]);
       report("added", [item]);
     } catch (error) {
-      if (!(error instanceof anser.Unavailable || error instanceof anser.UnknownOutcome)) throw error;
+      if (error instanceof anser.Unavailable) report("failed", [item]);
+      else if (!(error instanceof anser.UnknownOutcome)) throw error;
     }
     await sleep(PAUSE_MS);
   }

@@ -46,7 +46,9 @@ async def write(writer: int, stop: asyncio.Task[str]) -> None:
                     else:
                         await asyncio.to_thread(blocking_carts.update, KEY, add)
                     report("added", [item])
-                except (anser.Unavailable, anser.UnknownOutcome):
+                except anser.Unavailable:
+                    report("failed", [item])
+                except anser.UnknownOutcome:
                     pass
                 await asyncio.sleep(PAUSE_S)
 

@@ -1,11 +1,14 @@
 """Tests the Python and JavaScript clients against real nodes. JavaScript runs on both Node.js and Deno.
 
+- `scripted`: the syntax of profiles, and retries against scripted servers.
 - `tls`: a profile with a client certificate, and the verification of the node.
-- `api`: each operation, failover, lost replies and the syntax of profiles.
-- `cart`: six writers of each runtime add to one cart, while nodes are killed and a site is stopped. No
-  acknowledged item may be lost, and a watch and a feed must end at the final state.
+- `api`: each operation, failover and lost replies.
+- `cart`: six writers of each runtime add to one cart, while the sites are cut apart, nodes are killed and a
+  site is stopped. No acknowledged item may be lost, no failed one may appear, and a watch and a feed must end
+  at the final state.
 
-It needs `pip install ./wire/python`, Node.js 20, Deno and openssl.
+It needs `pip install ./wire/python`, Node.js 20, Deno and openssl. It runs in a network namespace of its own,
+and so also needs `unshare`, `ip` and `iptables`.
 """
 
 import json
@@ -32,6 +35,7 @@ sys.path += [str(ROOT / "tests/kit"), str(ROOT / "tests/redis")]
 import processes  # noqa: E402
 import servers  # noqa: E402
 
+SUITES = ["scripted", "tls", "api", "cart"]
 WRITERS = 6
 # The number of items that each writer must add in each phase of the faults.
 ITEMS_PER_PHASE = 2
@@ -44,15 +48,15 @@ TLS_API_PORT = 14
 SPARE_PORT = 15
 KEYSPACES = {
     "carts": "--read local_one --write local_one --feed 1h --grouped",
-    "bank": "--mode linearizable --grouped --feed 1h",
+    "bank": "--mode linearizable --grouped --feed 1h --ttl 1d",
 }
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def read_cart(port: int, key: str) -> set[str]:
-    """Returns the union of the siblings on all replicas. It does not use the clients under test."""
+def read_cart(port: int, key: str, level: str = "all") -> set[str]:
+    """Returns the union of the siblings. It does not use the clients under test."""
     body = json.dumps({"operations": [{"op": "get", "key": key}]}).encode()
-    url = f"http://127.0.0.1:{port}/v1/batch/carts?consistency=all&timeout=10s"
+    url = f"http://127.0.0.1:{port}/v1/batch/carts?consistency={level}&timeout=10s"
     with OPENER.open(url, body, WITHIN_S) as response:
         [result] = json.load(response)["results"]
     if result["status"] >= 500:
@@ -148,6 +152,7 @@ class Shopper:
         self.name = name
         self.key = f"{{{name}}}cart"
         self.added: list[str] = []
+        self.failed: list[str] = []
         # The latest items of each follower. `stopped` appears when the writers have stopped.
         self.views: dict[str, set[str]] = {}
         script = HERE / ("cart.py" if name == "python" else "cart.js")
@@ -161,6 +166,8 @@ class Shopper:
             kind, items = json.loads(line)
             if kind == "added":
                 self.added += items
+            elif kind == "failed":
+                self.failed += items
             else:
                 self.views[kind] = set(items)
 
@@ -178,6 +185,11 @@ class Shopper:
 
         self.wait_for("each writer has added items", has_enough)
 
+    def has_diverged(self, ports: list[int]) -> bool:
+        """Whether the site of each port has an item that the other one lacks."""
+        first, second = (read_cart(port, self.key, "local_quorum") for port in ports)
+        return bool(first - second and second - first)
+
     def stop_writers(self) -> None:
         assert self.process.stdin
         self.process.stdin.close()
@@ -187,6 +199,8 @@ class Shopper:
         self.wait_for("the cart has every item", lambda: read_cart(port, self.key) >= set(self.added))
         for view in ("watch", "range", "feed"):
             self.wait_for(f"the {view} has the final state", partial(self.is_final, view, port))
+        applied = read_cart(port, self.key) & set(self.failed)
+        assert not applied, f"{self.name}: writes that had failed were applied: {applied}"
         print(f"cart: {self.name} kept all {len(self.added)} items", flush=True)
 
     def is_final(self, view: str, port: int) -> bool:
@@ -214,7 +228,14 @@ def run_carts(runtimes: dict[str, list[str]], cluster: servers.Cluster) -> None:
             shoppers.append(Shopper(name, command))
             stack.callback(processes.kill, shoppers[-1].process)
         wait_for_items()
-        # The followers start at the first node, and so move to the site that is then stopped.
+        # It comes first, while both sites have writers.
+        cluster.partition(2)
+        wait_for_items()
+        sites = [cluster.ports[0] + 1, cluster.ports[2] + 1]
+        for shopper in shoppers:
+            shopper.wait_for("both sites have items of their own", partial(shopper.has_diverged, sites))
+        cluster.heal()
+        # The clients of these nodes move to the site that is then stopped.
         for node in (0, 1):
             pid = cluster.kill(node)
             wait_for_items()
@@ -232,11 +253,11 @@ def main() -> None:
     parser = servers.arguments(__doc__)
     parser.add_argument("--deno", default=str(ROOT / "target/deno/bin/deno"))
     parser.add_argument("--node", default=str(ROOT / "target/node/bin/node"))
-    parser.add_argument("--port", type=int, help="the first of 20 free ports")
-    parser.add_argument("--only", nargs="+", choices=["tls", "api", "cart"], default=["tls", "api", "cart"])
+    parser.add_argument("--only", nargs="+", choices=SUITES, default=SUITES)
     arguments = parser.parse_args()
+    servers.enter_network_namespace()
     binary = arguments.anser.resolve()
-    base = arguments.port or servers.free_ports()
+    base = servers.free_ports()
     permissions = ["--allow-net=127.0.0.1", "--allow-read", "--allow-write", "--allow-env", "--allow-sys"]
     runtimes = {
         "python": [sys.executable, "-B"],
@@ -248,10 +269,13 @@ def main() -> None:
         root = Path(directory)
         os.environ |= {"DENO_DIR": str(root / "deno"), "DENO_NO_UPDATE_CHECK": "1"}
         os.environ |= {"no_proxy": "127.0.0.1", "NO_PROXY": "127.0.0.1"}
+        if "scripted" in arguments.only:
+            run_tests(runtimes, "profiles_test", {})
+            run_tests(runtimes, "retries_test", {})
         if "tls" in arguments.only:
             with tls_cluster(binary, root, base) as variables:
                 run_tests(runtimes, "tls_test", variables)
-        if arguments.only != ["tls"]:
+        if "api" in arguments.only or "cart" in arguments.only:
             with (
                 cluster_of_two_sites(binary, root, base) as cluster,
                 lossy_proxy(base + LOSSY_PORT, base + 1),

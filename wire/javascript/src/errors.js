@@ -2,7 +2,7 @@
 
 /** @typedef {{status?: number, type?: string, detail?: string, revision?: string, operation?: number}} Problem */
 
-const TYPE_PREFIX = "urn:anser:problem:";
+export const TYPE_PREFIX = "urn:anser:problem:";
 
 /** A request did not succeed. The fields are undefined unless a response has supplied them. */
 export class AnserError extends Error {
@@ -16,8 +16,8 @@ export class AnserError extends Error {
     this.status = problem.status;
     /** The cause, such as `unknown-keyspace`. */
     this.type = problem.type?.replace(TYPE_PREFIX, "");
-    /** The key's current revision, after a failed condition. */
-    this.revision = problem.revision;
+    /** The key's current revision, after a failed condition. Null if it is absent, as `ifRevision` expects. */
+    this.revision = problem.revision ?? null;
     /** The position of the operation that has failed a whole batch. */
     this.operation = problem.operation;
   }
@@ -39,17 +39,31 @@ export class Conflict extends Failed {}
 export class UnknownOutcome extends AnserError {}
 
 /**
- * Classifies an error response. One without a type is a proxy's, which may have forwarded the request.
+ * Classifies an error that a node has reported.
  * @param {Problem & {status: number}} problem
  * @param {boolean} isWrite
  * @returns {AnserError}
  */
 export function fromProblem(problem, isWrite) {
-  const { status, type, detail = `HTTP status ${status}` } = problem;
-  if (status === 408 || status === 503) return new Unavailable(detail, problem);
-  if (status === 504 || (status >= 500 && type === undefined)) {
-    return isWrite ? new UnknownOutcome(detail, problem) : new Unavailable(detail, problem);
-  }
+  const { status, detail = `HTTP status ${status}` } = problem;
+  if (status === 504 && isWrite) return new UnknownOutcome(detail, problem);
+  if ([408, 503, 504].includes(status)) return new Unavailable(detail, problem);
   if (status === 412) return new ConditionFailed(detail, problem);
   return new Failed(detail, problem);
+}
+
+/**
+ * Classifies the error of a proxy. It may have forwarded the request, even if the status is 503.
+ * @param {URL} url
+ * @param {number} status
+ * @param {boolean} isWrite
+ * @returns {AnserError}
+ */
+export function fromForeignStatus(url, status, isWrite) {
+  const message = `${url.origin}: HTTP status ${status}; check that this address leads to a node's HTTP API`;
+  if (status >= 500 && isWrite) {
+    return new UnknownOutcome(`${message}; the write may have been applied`, { status });
+  }
+  if (status >= 500 || status === 408 || status === 429) return new Unavailable(message, { status });
+  return new Failed(message, { status });
 }

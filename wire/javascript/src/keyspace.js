@@ -1,43 +1,20 @@
-// The operations on a keyspace.
+// The operations on a keyspace. `index.d.ts` describes them.
 
-import { Buffer } from "node:buffer";
 import { setTimeout as sleep } from "node:timers/promises";
+import { encodeExpiry, encodeOperation, findRefusal, startsAtOnce } from "./batches.js";
 import { ConditionFailed, fromProblem } from "./errors.js";
-import { backoff, duration } from "./retries.js";
-import { Entry, JSON_CODEC } from "./values.js";
+import { checkOptions } from "./options.js";
+import { backoff } from "./retries.js";
+import { encodeValue, Entry, JSON_CODEC } from "./values.js";
 import { follow } from "./watches.js";
 
 /** @import { AnserError } from "./errors.js" */
+/** @import { Bounds, Codec, Expiry, FeedBatch, Guard, Operation, Options, Written } from "./index.d.ts" */
 /** @import { Call, Nodes } from "./retries.js" */
-/** @import { Codec, EntryJson, VersionJson } from "./values.js" */
-
-/**
- * @typedef {string | number} Level A consistency level, such as `quorum`, or a number of replicas.
- * @typedef {{consistency?: Level}} Options
- * @typedef {{context?: string, ifRevision?: string | null}} Guard A null revision requires an absent key.
- * @typedef {{ttlMs?: number, expiresAtMs?: number}} Expiry
- * @typedef {{prefix?: string, from?: string, to?: string}} Bounds
- * @typedef {{context?: string, revision?: string}} Written The acknowledgement of a put or delete.
- */
-
-/**
- * @template T
- * @typedef {{key: string} & Guard & ({op: "get" | "delete"} | {op: "put", value: T} & Expiry)} Operation
- */
-
-/**
- * Apply the changes, then the resyncs, and then save the cursor.
- * @template T
- * @typedef {object} FeedBatch
- * @property {Entry<T>[]} changes
- * @property {{from: string, to: string}[]} resyncs Ranges of positions, whose other keys are deleted.
- * @property {string} cursor
- * @property {boolean} caughtUp
- * @property {boolean} outlastsRetention
- */
+/** @import { EntryJson, VersionJson } from "./values.js" */
 
 const UPDATE_ATTEMPTS_MAX = 64;
-/** The node's limits on the time for a batch, a page of a range, and a page of a feed. */
+/** The node's limits on the time for a batch, a page of a range, and a page of a feed or the poll before it. */
 const BATCH_MS = 10_000;
 const PAGE_MS = 2000;
 const FEED_PAGE_MS = 10_000;
@@ -67,7 +44,6 @@ export class Keyspace {
   }
 
   /**
-   * Returns the value, with its siblings merged, or undefined for a missing key.
    * @param {string} key
    * @param {Options} [options]
    */
@@ -76,11 +52,11 @@ export class Keyspace {
   }
 
   /**
-   * Returns the siblings of a key, with its context, revision and expiry.
    * @param {string} key
    * @param {Options} [options]
    */
   async read(key, options = {}) {
+    checkOptions(options, ["consistency"]);
     const call = { method: "GET", path: this.#path("kv", key), parameters: this.#level(options) };
     const { response: { status, headers }, body } = await this.#nodes.send(call);
     if (status === 300) return this.#entry(JSON_CODEC.decode(body));
@@ -95,36 +71,34 @@ export class Keyspace {
   }
 
   /**
-   * Writes a value. `ifRevision` makes it a compare-and-set.
    * @param {string} key
    * @param {T} value
    * @param {Options & Guard & Expiry} [options]
    */
   async put(key, value, options = {}) {
-    return await this.#write("PUT", key, options, this.#codec.encode(value));
+    checkOptions(options, ["consistency", "context", "ifRevision", "ttlMs", "expiresAtMs"]);
+    return await this.#write("PUT", key, options, encodeValue(value, this.#codec));
   }
 
   /**
-   * Deletes a key, or only the versions in `context`. The key need not exist.
    * @param {string} key
    * @param {Options & Guard} [options]
    */
-  delete(key, options = {}) {
-    return this.#write("DELETE", key, options);
+  async delete(key, options = {}) {
+    checkOptions(options, ["consistency", "context", "ifRevision"]);
+    return await this.#write("DELETE", key, options);
   }
 
   /**
-   * Writes and returns `change(value)`. Without `ttlMs`, the key keeps its expiry.
-   *
-   * In a linearizable keyspace it is atomic, and `change` may run several times.
    * @param {string} key
    * @param {(value: T | undefined) => T | Promise<T>} change
    * @param {Options & {ttlMs?: number}} [options]
    * @returns {Promise<T>}
    */
   async update(key, change, options = {}) {
+    checkOptions(options, ["consistency", "ttlMs"]);
     for (let attempts = 1;; attempts++) {
-      const entry = await this.read(key, options);
+      const entry = await this.read(key, { consistency: options.consistency });
       const value = await change(entry.value);
       const expiresAtMs = options.ttlMs === undefined ? entry.expiresAtMs : undefined;
       try {
@@ -138,26 +112,29 @@ export class Keyspace {
   }
 
   /**
-   * Returns the result or the error of each operation. An atomic batch fails as a whole instead.
    * @param {Operation<T>[]} operations
    * @param {Options & {atomic?: boolean}} [options]
    * @returns {Promise<(Entry<T> | Written | AnserError)[]>}
    */
   async batch(operations, options = {}) {
-    const encoded = operations.map((operation) => this.#encode(operation));
-    const { body, doubt } = await this.#nodes.send({
+    checkOptions(options, ["consistency", "atomic"]);
+    const encoded = operations.map((operation) => encodeOperation(operation, this.#codec));
+    const { body, node, doubt } = await this.#nodes.send({
       method: "POST",
       path: this.#path("batch"),
       parameters: this.#level(options),
       headers: { "content-type": "application/json" },
       body: JSON_CODEC.encode({ atomic: options.atomic, operations: encoded }),
       isWrite: operations.some(({ op }) => op !== "get"),
-      isAtomic: options.atomic,
+      isRepeatable: !options.atomic && startsAtOnce(operations),
       extraMs: BATCH_MS,
+      findError: findRefusal,
     });
     const { results } = JSON_CODEC.decode(body);
-    return operations.map(({ op, key }, position) => {
+    // The caller may have reused its array meanwhile.
+    return encoded.map(({ op, key }, position) => {
       const result = results[position];
+      if (result.status === 503 || result.status === 504) this.#nodes.avoid(node);
       if (op !== "get") return result.status === 200 ? written(result) : doubt ?? fromProblem(result, true);
       const isRead = [200, 300, 404].includes(result.status);
       return isRead ? this.#entryOfResult(key, result) : fromProblem(result, false);
@@ -165,14 +142,13 @@ export class Keyspace {
   }
 
   /**
-   * Yields the keys of a group in order, or without a group those of the keyspace in hash order.
-   *
-   * In a group, the bounds apply to the rest of a key, after `{group}`.
    * @param {string} [group]
    * @param {Options & Bounds & {reverse?: boolean, pageSize?: number}} [options]
    * @returns {AsyncGenerator<Entry<T>, void>}
    */
   async *range(group, options = {}) {
+    if (typeof group === "object") throw new TypeError("the group must be a string, or undefined for a scan");
+    checkOptions(options, ["consistency", "prefix", "from", "to", "reverse", "pageSize"]);
     const { prefix, from, to, reverse, pageSize: limit } = options;
     /** @type {Call["parameters"]} */
     const parameters = { ...this.#level(options), group, prefix, from, to, limit, values: true };
@@ -186,35 +162,37 @@ export class Keyspace {
   }
 
   /**
-   * Yields the state of a key, and then its latest state after each change or failover.
    * @param {string} key
    * @param {Options & {signal?: AbortSignal}} [options]
    * @returns {AsyncGenerator<Entry<T>, void>}
    */
   async *watch(key, options = {}) {
+    checkOptions(options, ["consistency", "signal"]);
     const call = { path: this.#path("watch", key), parameters: this.#level(options), signal: options.signal };
-    for await (const state of follow(this.#nodes, call)) yield this.#entry(state);
+    for await (const state of follow(this.#nodes, call, "message")) yield this.#entry(state);
   }
 
   /**
-   * Yields the keys of a group, and then each one that changes or is removed.
    * @param {string} group
    * @param {Options & Bounds & {signal?: AbortSignal}} [options]
    * @returns {AsyncGenerator<Entry<T>, void>}
    */
   async *watchRange(group, options = {}) {
+    checkOptions(options, ["consistency", "prefix", "from", "to", "signal"]);
     const { prefix, from, to, signal } = options;
     const parameters = { ...this.#level(options), group, prefix, from, to };
     const call = { path: this.#path("watch"), parameters, signal };
-    for await (const change of follow(this.#nodes, call)) yield this.#entry(change);
+    for await (const change of follow(this.#nodes, call, "listed")) yield this.#entry(change);
   }
 
   /**
-   * Yields the batches of the change feed without end. The cursor `now` omits the existing keys.
-   * @param {Options & {cursor?: string, part?: string, signal?: AbortSignal}} [options]
+   * @param {Options & {cursor?: string | null, part?: string, signal?: AbortSignal}} [options]
    * @returns {AsyncGenerator<FeedBatch<T>, void>}
    */
-  async *feed({ cursor, part, consistency, signal } = {}) {
+  async *feed(options = {}) {
+    checkOptions(options, ["consistency", "cursor", "part", "signal"]);
+    const { part, consistency, signal } = options;
+    let { cursor } = options;
     while (true) {
       const { body } = await this.#nodes.send({
         method: "POST",
@@ -223,6 +201,7 @@ export class Keyspace {
         parameters: { consistency },
         body: JSON_CODEC.encode({ cursor, part }),
         timeoutMinMs: FEED_PAGE_MS,
+        extraMs: FEED_PAGE_MS,
         signal,
       });
       const batch = JSON_CODEC.decode(body);
@@ -247,26 +226,18 @@ export class Keyspace {
    * @param {Uint8Array} [body]
    */
   async #write(method, key, options, body) {
-    const { context, ifRevision, ttlMs, expiresAtMs } = options;
+    const { context, ifRevision } = options;
+    const { ttl, expires_at_ms } = encodeExpiry(options);
     const headers = {
       "anser-context": context,
-      "anser-expires-at-ms": expiresAtMs?.toString(),
+      "anser-expires-at-ms": expires_at_ms,
       "if-match": ifRevision === null || ifRevision === undefined ? undefined : `"${ifRevision}"`,
       "if-none-match": ifRevision === null ? "*" : undefined,
     };
-    const parameters = { ...this.#level(options), ttl: duration(ttlMs) };
-    const call = { method, path: this.#path("kv", key), parameters, headers, body, isWrite: true };
+    const parameters = { ...this.#level(options), ttl };
+    const path = this.#path("kv", key);
+    const call = { method, path, parameters, headers, body, isWrite: true, isRepeatable: true };
     return written(JSON_CODEC.decode((await this.#nodes.send(call)).body));
-  }
-
-  /** @param {Operation<T>} operation */
-  #encode(operation) {
-    const { op, key, context, ifRevision } = operation;
-    const condition = ifRevision === null ? { if_absent: true } : { if_revision: ifRevision };
-    const fields = { op, key, context, ...condition };
-    if (operation.op !== "put") return fields;
-    const value_base64 = Buffer.from(this.#codec.encode(operation.value)).toString("base64");
-    return { ...fields, value_base64, ttl: duration(operation.ttlMs), expires_at_ms: operation.expiresAtMs };
   }
 
   /**
@@ -299,9 +270,10 @@ export class Keyspace {
 }
 
 /**
- * @param {Written} document
+ * An undefined revision would make the next compare-and-set unconditional.
+ * @param {{context?: string, revision?: string}} document
  * @returns {Written}
  */
 function written({ context, revision }) {
-  return { context, revision };
+  return { context, revision: revision ?? null };
 }

@@ -4,46 +4,61 @@ import { existsSync, readFileSync } from "node:fs";
 import { homedir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import process from "node:process";
+import { checkOptions } from "./options.js";
+import { parseToml } from "./toml.js";
+
+/** @import { Cluster } from "./index.d.ts" */
+
+/** The port of `anser node --gateways`, and of the Helm chart. */
+const API_PORT = 7480;
+/** `HOST:PORT`, where the host may be an IPv6 address in brackets. */
+const ADDRESS = /^(\[[0-9a-fA-F:.]+\]|[\w.-]+):(\d{1,5})$/;
 
 /**
- * @typedef {object} Cluster
- * @property {string[]} urls Such as `https://n1.example.net:7480`, nearest first.
- * @property {{ca?: string, cert?: string, key?: string}} [tls] The contents of PEM files.
- * @property {{name: string, password: string}} [login]
- */
-
-/** The parts of TOML that matter in a profile: a comment, a string, a table's header, or a setting's name. */
-const TOKEN = /#.*|("(?:[^"\\\n]|\\.)*")|'([^'\n]*)'|^[ \t]*\[\s*(\w+)\s*\]|(\w+)\s*=/gm;
-
-/**
- * Reads a profile, by default that of the `anser` command.
- *
- * A profile lacks the `port` of the HTTP API, so only that of `anser dev` works without one. The file `ca`
- * verifies the API's certificate, if the cluster's CA has not issued it.
  * @param {{path?: string, port?: number, ca?: string}} [options]
  * @returns {Cluster}
  */
-export function readProfile({ path = defaultPath(), port, ca } = {}) {
-  const settings = parseStrings(readFileSync(path, "utf8"));
-  /** @param {string} name */
-  const setting = (name) => {
-    const strings = settings.get(name);
-    if (!strings?.length) throw new Error(`profile ${path}: ${name} is missing`);
-    return strings;
-  };
-  /** @param {string} name */
-  const readPem = (name) => readFileSync(resolve(dirname(path), expandHome(setting(name).join())), "utf8");
+export function readProfile(options = {}) {
+  checkOptions(options, ["path", "port", "ca"]);
+  const { path = defaultPath(), port, ca } = options;
+  try {
+    return clusterOf(path, port, ca);
+  } catch (error) {
+    throw new Error(`profile ${path}: ${error instanceof Error ? error.message : error}`, { cause: error });
+  }
+}
 
-  const addresses = setting("cluster.addresses");
-  if (port !== undefined) {
-    const urls = addresses.map((address) => `https://${address.replace(/\d+$/, String(port))}`);
-    const trusted = ca === undefined ? readPem("tls.ca") : readFileSync(ca, "utf8");
-    return { urls, tls: { ca: trusted, cert: readPem("tls.cert"), key: readPem("tls.key") } };
+/**
+ * @param {string} path
+ * @param {number} [port]
+ * @param {string} [ca]
+ */
+function clusterOf(path, port, ca) {
+  const settings = parseToml(readFileSync(path, "utf8"));
+  const listed = settings.get("cluster.addresses");
+  if (!Array.isArray(listed) || listed.length === 0) {
+    throw new Error("set cluster.addresses to a list of addresses");
   }
-  if (!existsSync(join(dirname(path), "dev.json"))) {
-    throw new Error(`profile ${path}: pass \`port\`, the port of the nodes' \`[listen] api\``);
+  const addresses = listed.map(parseAddress);
+  if (port === undefined && existsSync(join(dirname(path), "dev.json"))) {
+    return { urls: addresses.map(({ host, quicPort }) => `http://${host}:${quicPort + 1}`) };
   }
-  return { urls: addresses.map((address) => `http://${address.replace(/\d+$/, (quic) => `${+quic + 1}`)}`) };
+  /** @param {string} name */
+  const readPem = (name) => {
+    const file = settings.get(name);
+    if (!file || typeof file !== "string") throw new Error(`set ${name} to a path`);
+    return readFileSync(resolve(dirname(path), expandHome(file)), "utf8");
+  };
+  const trusted = ca === undefined ? readPem("tls.ca") : readFileSync(ca, "utf8");
+  const tls = { ca: trusted, cert: readPem("tls.cert"), key: readPem("tls.key") };
+  return { urls: addresses.map(({ host }) => `https://${host}:${port ?? API_PORT}`), tls };
+}
+
+/** @param {unknown} text */
+function parseAddress(text) {
+  const [, host, quicPort] = ADDRESS.exec(String(text)) ?? [];
+  if (!host) throw new Error(`expected an address such as 10.0.0.1:7400, not ${JSON.stringify(text)}`);
+  return { host, quicPort: Number(quicPort) };
 }
 
 function defaultPath() {
@@ -60,26 +75,4 @@ function defaultPath() {
 /** @param {string} path */
 function expandHome(path) {
   return path.replace(/^(~|\$HOME|\$\{HOME\})(?=\/)/, () => homedir());
-}
-
-/**
- * Returns the strings in the value of each setting, by `table.name`.
- * @param {string} text
- */
-function parseStrings(text) {
-  /** @type {Map<string, string[]>} */
-  const settings = new Map();
-  let table = "";
-  /** @type {string[]} */
-  let strings = [];
-  for (const [, quoted, literal, header, name] of text.matchAll(TOKEN)) {
-    if (header) table = header;
-    if (quoted) strings.push(JSON.parse(quoted));
-    if (literal) strings.push(literal);
-    if (name) {
-      strings = [];
-      settings.set(`${table}.${name}`, strings);
-    }
-  }
-  return settings;
 }

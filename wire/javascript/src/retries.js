@@ -1,16 +1,25 @@
 // Failover and retries.
 //
 // Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
+// Nor may a node work on its repeat once the replicas can have forgotten that attempt.
 
 import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";
 import { validateHeaderValue } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-import { AnserError, Failed, fromProblem, Unavailable, UnknownOutcome } from "./errors.js";
+import {
+  AnserError,
+  Failed,
+  fromForeignStatus,
+  fromProblem,
+  TYPE_PREFIX,
+  Unavailable,
+  UnknownOutcome,
+} from "./errors.js";
 import { NotSent, readBody, Transport } from "./transport.js";
 
 /** @import { Response } from "./transport.js" */
-/** @import { Cluster } from "./profiles.js" */
+/** @import { Cluster } from "./index.d.ts" */
 
 /**
  * A request, for any node.
@@ -21,17 +30,21 @@ import { NotSent, readBody, Transport } from "./transport.js";
  * @property {Record<string, string | undefined>} [headers]
  * @property {Uint8Array} [body]
  * @property {boolean} [isWrite]
- * @property {boolean} [isAtomic] Whether the route refuses an idempotency key.
+ * @property {boolean} [isRepeatable] Whether an idempotency key protects the repeat of the write.
  * @property {boolean} [isStream] Whether the body of a successful response is left to the caller.
  * @property {number} [extraMs] How long the route may be silent beyond the time limit of one read or write.
  * @property {number} [timeoutMinMs] The node's default, if that is longer than the client's.
+ * @property {(body: Buffer) => AnserError | undefined} [findError] Inspects a successful response.
  * @property {AbortSignal} [signal]
  */
 
 /** @typedef {{url: URL, failedAt: number}} Node */
 
-/** A node recognizes the repeat of a linearizable write for 10 s. The rest is for the repeat's way there. */
-const REPEAT_WITHIN_MS = 8000;
+/** The replicas recognize the repeat of a linearizable write for 10 s. The rest is for the repeat's way there. */
+const REPEAT_WITHIN_MS = 9500;
+/** A repeat needs this much of that time. */
+const REPEAT_MIN_MS = 1000;
+const CONNECT_WITHIN_MS = 2000;
 /** A node that has not replied this long after its own time limit counts as stalled. */
 const REPLY_MARGIN_MS = 2000;
 const UPLOAD_MS_PER_BYTE = 250 / 2 ** 20;
@@ -52,7 +65,7 @@ export class Nodes {
    * @param {{timeoutMs: number, retryForMs: number}} limits
    */
   constructor({ urls, tls, login }, limits) {
-    if (urls.length === 0 || !urls.every((url) => /^https?:\/\//.test(url))) {
+    if (!Array.isArray(urls) || urls.length === 0 || !urls.every((url) => /^https?:\/\//.test(url))) {
       throw new TypeError('expected a list of URLs, such as ["http://127.0.0.1:7401"]');
     }
     this.#nodes = urls.map((url) => ({ url: new URL(url), failedAt: -Infinity }));
@@ -65,6 +78,15 @@ export class Nodes {
   /** @param {Node} node */
   avoid(node) {
     node.failedAt = performance.now();
+  }
+
+  /**
+   * Whether to give up. Every node gets one attempt, however long the others have taken.
+   * @param {number} failures
+   * @param {number} since
+   */
+  isExhausted(failures, since) {
+    return failures >= this.#nodes.length && performance.now() >= since + this.#limits.retryForMs;
   }
 
   close() {
@@ -81,66 +103,92 @@ export class Nodes {
     const headers = withoutUndefined({
       ...call.headers,
       "authorization": this.#authorization,
-      "idempotency-key": call.isWrite && !call.isAtomic ? randomUUID() : undefined,
+      "idempotency-key": call.isRepeatable ? randomUUID() : undefined,
     });
     for (const [name, value] of Object.entries(headers)) validateHeaderValue(name, value);
-    const retryUntil = performance.now() + this.#limits.retryForMs;
+    const firstStarted = performance.now();
     let repeatUntil = Infinity;
     /** @type {UnknownOutcome | undefined} */
     let doubt;
-    for (let attempts = 1;; attempts++) {
-      if (this.#transport.isClosed) throw doubt ?? new Failed("the client is closed");
-      const started = performance.now();
-      const node = this.#choose();
-      const outcome = await this.#attempt(node.url, call, headers);
-      if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
-      call.signal?.throwIfAborted();
-      const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
-      if (!isTemporary) throw doubt ?? outcome;
-      this.avoid(node);
-      if (outcome instanceof UnknownOutcome && !doubt) {
-        doubt = outcome;
-        repeatUntil = call.isAtomic ? -Infinity : started + REPEAT_WITHIN_MS;
+    let failures = 0;
+    for (let round = 1;; round++) {
+      for (const node of this.#byPreference()) {
+        const started = performance.now();
+        const leftMs = repeatUntil - started;
+        if (leftMs < REPEAT_MIN_MS) throw doubt;
+        if (this.#transport.isClosed) throw doubt ?? new Failed("the client is closed");
+        const outcome = await this.#attempt(node.url, { ...call, headers }, leftMs);
+        if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
+        call.signal?.throwIfAborted();
+        const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
+        if (!isTemporary) throw doubt ?? outcome;
+        this.avoid(node);
+        if (outcome instanceof UnknownOutcome && !doubt) {
+          if (!call.isRepeatable) throw outcome;
+          doubt = outcome;
+          repeatUntil = started + REPEAT_WITHIN_MS;
+        }
+        failures++;
+        if (this.isExhausted(failures, firstStarted)) throw doubt ?? outcome;
       }
-      // Every node gets one attempt, however long the others have taken.
-      const rounds = attempts / this.#nodes.length;
-      if (rounds >= 1 && performance.now() >= retryUntil) throw doubt ?? outcome;
-      if (Number.isInteger(rounds)) await backoff(rounds);
-      if (performance.now() >= repeatUntil) throw doubt;
+      await backoff(round);
     }
   }
 
-  #choose() {
+  #byPreference() {
     const forgotten = performance.now() - AVOID_FAILED_NODE_MS;
-    return this.#nodes.reduce((best, node) =>
-      Math.max(node.failedAt, forgotten) < best.failedAt ? node : best
-    );
+    return this.#nodes.toSorted((a, b) => Math.max(a.failedAt, forgotten) - Math.max(b.failedAt, forgotten));
   }
 
   /**
+   * Connecting and the node's work together fit into `leftMs`.
    * @param {URL} url
-   * @param {Call} call
-   * @param {Record<string, string>} headers
+   * @param {Call & {headers: Record<string, string>}} call
+   * @param {number} leftMs
    */
-  async #attempt(url, call, headers) {
-    const { method, body, signal, isWrite = false, extraMs = 0, timeoutMinMs = 0 } = call;
-    const timeoutMs = Math.max(this.#limits.timeoutMs, timeoutMinMs) +
+  async #attempt(url, call, leftMs) {
+    const { method, headers, body, signal, isWrite = false, extraMs = 0, timeoutMinMs = 0 } = call;
+    const wantedMs = Math.max(this.#limits.timeoutMs, timeoutMinMs) +
       (body?.length ?? 0) * UPLOAD_MS_PER_BYTE;
+    const connectMaxMs = Math.min(CONNECT_WITHIN_MS, leftMs / 2);
+    const timeoutMs = Math.min(wantedMs, leftMs - connectMaxMs);
     const query = new URLSearchParams(withoutUndefined({ ...call.parameters, timeout: duration(timeoutMs) }));
     const path = `${url.pathname.replace(/(\/v1)?\/?$/, "")}/v1/${call.path}?${query}`;
-    const silenceMaxMs = Math.ceil(timeoutMs + extraMs + REPLY_MARGIN_MS);
+    const limits = {
+      connectMaxMs,
+      sendBy: performance.now() + leftMs - timeoutMs,
+      silenceMaxMs: Math.ceil(timeoutMs + extraMs + REPLY_MARGIN_MS),
+    };
     try {
-      const response = await this.#transport.send(url, { method, path, headers, body, silenceMaxMs, signal });
+      const response = await this.#transport.send(url, { method, path, headers, body, signal, ...limits });
       const { status } = response;
       const content = call.isStream && status === 200 ? Buffer.alloc(0) : await readBody(response);
-      if (status === 200 || status === 300) return { response, body: content };
-      const isProblem = response.headers["content-type"]?.startsWith("application/problem+json");
-      const error = fromProblem(isProblem ? JSON.parse(content.toString()) : { status }, isWrite);
-      return error.type === "key-not-found" ? { response, body: content } : error;
+      const reply = { response, body: content };
+      if (status === 200 || status === 300) return call.findError?.(content) ?? reply;
+      const problem = parseProblem(content);
+      if (!problem) return fromForeignStatus(url, status, isWrite);
+      const error = fromProblem(problem, isWrite);
+      return error.type === "key-not-found" ? reply : error;
     } catch (error) {
       const message = `${url.origin}: ${error}`;
-      return isWrite && !(error instanceof NotSent) ? new UnknownOutcome(message) : new Unavailable(message);
+      if (isWrite && !(error instanceof NotSent)) {
+        return new UnknownOutcome(`${message}; the write may have been applied`);
+      }
+      return new Unavailable(`${message}; check the node, its \`[listen] api\` and the certificates`);
     }
+  }
+}
+
+/**
+ * Returns the document of an error, unless it is not a node's.
+ * @param {Buffer} content
+ */
+function parseProblem(content) {
+  try {
+    const problem = JSON.parse(content.toString());
+    return problem.type.startsWith(TYPE_PREFIX) ? problem : undefined;
+  } catch {
+    return undefined;
   }
 }
 
@@ -149,9 +197,9 @@ export function backoff(failures) {
   return sleep(PAUSE_FIRST_MS * 2 ** Math.min(failures, PAUSE_DOUBLINGS_MAX) * (1 + Math.random()) / 2);
 }
 
-/** @param {number | undefined} ms */
+/** @param {number} ms */
 export function duration(ms) {
-  return ms === undefined ? undefined : `${Math.ceil(ms)}ms`;
+  return `${Math.ceil(ms)}ms`;
 }
 
 /** @param {Call["parameters"]} fields */

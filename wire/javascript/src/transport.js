@@ -5,7 +5,7 @@ import { Buffer } from "node:buffer";
 import http from "node:http";
 import https from "node:https";
 
-/** @import { Cluster } from "./profiles.js" */
+/** @import { Cluster } from "./index.d.ts" */
 
 /**
  * @typedef {object} Exchange
@@ -13,13 +13,14 @@ import https from "node:https";
  * @property {string} path
  * @property {Record<string, string>} headers
  * @property {Uint8Array} [body]
+ * @property {number} connectMaxMs
+ * @property {number} sendBy The latest `performance.now()` at which the request may leave.
  * @property {number} silenceMaxMs
  * @property {AbortSignal} [signal]
  */
 
 /** @typedef {{status: number, headers: http.IncomingHttpHeaders, chunks: AsyncIterable<Buffer>}} Response */
 
-const CONNECT_WITHIN_MS = 2000;
 /** Idle connections expire long before the node closes them. */
 const POOL = { keepAlive: true, maxSockets: 1024, maxFreeSockets: 64, timeout: 5000 };
 
@@ -46,7 +47,7 @@ export class Transport {
    * @param {Exchange} exchange
    * @returns {Promise<Response>}
    */
-  send(node, { method, path, headers, body, silenceMaxMs, signal }) {
+  send(node, { method, path, headers, body, connectMaxMs, sendBy, silenceMaxMs, signal }) {
     const isSecure = node.protocol === "https:";
     const agent = isSecure ? this.#secure : this.#plain;
     const request = (isSecure ? https : http).request(node, { method, path, headers, agent, signal });
@@ -60,10 +61,12 @@ export class Transport {
       };
       // Not `request.setTimeout`, since Deno ignores that on a reused connection.
       const giveUp = () => fail(new Error("timed out"));
-      let timer = setTimeout(giveUp, CONNECT_WITHIN_MS);
+      let timer = setTimeout(giveUp, connectMaxMs);
       // The request is held back until there is a connection, so that `isSent` is exact.
       const start = () => {
         if (request.destroyed) return;
+        // A busy event loop delays the timer.
+        if (performance.now() > sendBy) return giveUp();
         clearTimeout(timer);
         timer = setTimeout(giveUp, silenceMaxMs);
         isSent = true;

@@ -3,11 +3,7 @@
 import { Buffer } from "node:buffer";
 import { Conflict } from "./errors.js";
 
-/**
- * Converts between the application's values and the stored bytes.
- * @template T
- * @typedef {{encode: (value: T) => Uint8Array, decode: (stored: Uint8Array) => T}} Codec
- */
+/** @import { Codec } from "./index.d.ts" */
 
 /**
  * @typedef {{value?: string, value_base64?: string, expires_at_ms?: number}} VersionJson
@@ -34,6 +30,21 @@ export const JSON_CODEC = {
   encode: (value) => TEXT.encode(JSON.stringify(value)),
   decode: (stored) => JSON.parse(TEXT.decode(stored)),
 };
+
+/**
+ * @template T
+ * @param {T} value
+ * @param {Codec<T>} codec
+ */
+export function encodeValue(value, codec) {
+  // Otherwise a `change` without a result would empty the key.
+  if (value === undefined) throw new TypeError("the value is undefined; nothing was written");
+  const stored = codec.encode(value);
+  if (!(stored instanceof Uint8Array)) {
+    throw new TypeError("the encoded value is not a Uint8Array; use another codec, such as TEXT or JSON");
+  }
+  return stored;
+}
 
 /**
  * The state of a key. Values are decoded on access, so a malformed one does not end an iteration.

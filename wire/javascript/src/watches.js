@@ -14,14 +14,17 @@ const SILENCE_MAX_MS = 15_000;
 const RECONNECT_PAUSE_MS = 250;
 
 /**
- * Runs until it is closed or aborted, or until no node accepts the watch.
+ * Runs until it is closed or aborted, or until no node serves the watch.
  * @param {Nodes} nodes
  * @param {Pick<Call, "path" | "parameters" | "signal">} call
+ * @param {string} completingEvent It completes the current state. A connection that has sent it has served.
  * @returns {AsyncGenerator<EntryJson, never>}
  */
-export async function* follow(nodes, call) {
+export async function* follow(nodes, call, completingEvent) {
   /** The reported keys that exist, each with the report of its removal. @type {Map<string, EntryJson>} */
   const known = new Map();
+  let failures = 0;
+  let failingSince = 0;
   while (true) {
     const { response, node } = await nodes.send({
       ...call,
@@ -30,10 +33,13 @@ export async function* follow(nodes, call) {
       extraMs: SILENCE_MAX_MS,
     });
     const unconfirmed = new Map(known);
+    let hasServed = false;
+    let error;
     for await (const { name, data } of readEvents(response)) {
       const event = JSON.parse(data);
+      hasServed ||= name === completingEvent;
       if (name === "problem") {
-        const error = fromProblem(event, false);
+        error = fromProblem(event, false);
         if (error instanceof Unavailable) break;
         throw error;
       } else if (name === "listed") {
@@ -50,6 +56,12 @@ export async function* follow(nodes, call) {
     }
     call.signal?.throwIfAborted();
     nodes.avoid(node);
+    failures = hasServed ? 0 : failures + 1;
+    if (failures === 1) failingSince = performance.now();
+    if (nodes.isExhausted(failures, failingSince)) {
+      throw error ??
+        new Unavailable(`${node.url.origin}: the watch keeps ending early; check the node and any proxy`);
+    }
     await sleep(RECONNECT_PAUSE_MS, undefined, { signal: call.signal });
   }
 }

@@ -8,7 +8,7 @@ from typing import Any, Generic, ParamSpec, Self
 
 import httpx
 
-from .effects import Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
+from .effects import IO_ERRORS, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
 from .operations import Level, Operations
 from .profiles import Cluster
 from .retries import POOL_LIMITS, RETRY_FOR_DEFAULT_S, TIMEOUT_DEFAULT_S, Nodes
@@ -52,6 +52,7 @@ class AsyncClient:
         return AsyncKeyspace(self, Operations(self._nodes, name, codec, resolve, consistency))
 
     async def close(self) -> None:
+        self._nodes.is_closed = True
         await self._http.aclose()
 
     async def __aenter__(self) -> Self:
@@ -84,6 +85,7 @@ class AsyncClient:
                 try:
                     match effect:
                         case Send(request, is_stream):
+                            request.extensions["trace"] = effect.check_deadline_async
                             await responses.aclose()
                             result = response = await self._http.send(request, stream=True)
                             responses.push_async_callback(response.aclose)
@@ -96,5 +98,5 @@ class AsyncClient:
                             await asyncio.sleep(seconds)
                         case Emit(item):
                             yield item
-                except httpx.RequestError as error:
+                except IO_ERRORS as error:
                     result = error

@@ -1,15 +1,21 @@
 """The operations of a batch, and their JSON."""
 
+import json
+import math
 from base64 import b64encode
+from collections.abc import Sequence
 from dataclasses import KW_ONLY, dataclass
 from types import EllipsisType
 from typing import Any, Generic
 
+from .errors import AnserError, from_problem
 from .retries import duration
 from .values import Codec, T, key_bytes
 
 # The revision that a key must have. `None` requires that it is absent, and `...` requires nothing.
 Condition = str | None | EllipsisType
+# A node starts the operations on this many keys of a batch at once.
+CONCURRENT_KEYS_MAX = 256
 
 
 @dataclass(frozen=True)
@@ -25,6 +31,7 @@ class Put(Generic[T]):
     value: T
     _: KW_ONLY
     ttl: float | None = None
+    expires_at_ms: int | None = None
     context: str | None = None
     if_revision: Condition = ...
 
@@ -44,9 +51,32 @@ def encode_operation(operation: Get | Put[T] | Delete, codec: Codec[T]) -> dict[
     elif isinstance(operation, Put):
         fields |= {"op": "put", "context": operation.context}
         fields["value_base64"] = b64encode(codec.encode(operation.value)).decode()
-        fields["ttl"] = None if operation.ttl is None else duration(operation.ttl)
+        fields |= encode_expiry(operation.ttl, operation.expires_at_ms)
     if operation.if_revision is None:
         fields["if_absent"] = True
     elif operation.if_revision is not ...:
         fields["if_revision"] = operation.if_revision
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def encode_expiry(ttl: float | None, expires_at_ms: int | None) -> dict[str, str]:
+    """Returns at most one of the fields `ttl` and `expires_at_ms`."""
+    if ttl is None:
+        return {} if expires_at_ms is None else {"expires_at_ms": str(expires_at_ms)}
+    if expires_at_ms is not None:
+        raise ValueError("pass only one of `ttl` and `expires_at_ms`")
+    return {"expires_at_ms": "never"} if ttl == math.inf else {"ttl": duration(ttl)}
+
+
+def starts_at_once(operations: Sequence[Get | Put[T] | Delete]) -> bool:
+    """Whether no operation waits for another. One that waits may repeat a write too late to be recognized."""
+    keys = {operation.key for operation in operations}
+    return len(keys) == len(operations) <= CONCURRENT_KEYS_MAX
+
+
+def find_refusal(body: bytes) -> AnserError | None:
+    """Returns an error if the node could serve no operation, so that the batch goes to another node."""
+    results = json.loads(body)["results"]
+    if results and all(result["status"] == 503 for result in results):
+        return from_problem(results[0], is_write=False)
+    return None

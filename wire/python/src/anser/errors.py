@@ -42,13 +42,24 @@ class UnknownOutcome(AnserError):
 
 
 def from_problem(problem: Mapping[str, Any], is_write: bool) -> AnserError:
-    """Classifies an error response. One without a type is a proxy's, which may have forwarded the request."""
+    """Classifies an error that a node has reported."""
     status = problem["status"]
     message = problem.get("detail", f"HTTP status {status}")
-    if status in (408, 503):
+    if status == 504 and is_write:
+        return UnknownOutcome(message, problem)
+    if status in (408, 503, 504):
         return Unavailable(message, problem)
-    if status == 504 or (status >= 500 and "type" not in problem):
-        return UnknownOutcome(message, problem) if is_write else Unavailable(message, problem)
     if status == 412:
         return ConditionFailed(message, problem)
+    return Failed(message, problem)
+
+
+def from_foreign_status(url: str, status: int, is_write: bool) -> AnserError:
+    """Classifies the error of a proxy. It may have forwarded the request, even if the status is 503."""
+    message = f"{url}: HTTP status {status}; check that this address leads to a node's HTTP API"
+    problem = {"status": status}
+    if status >= 500 and is_write:
+        return UnknownOutcome(f"{message}; the write may have been applied", problem)
+    if status >= 500 or status in (408, 429):
+        return Unavailable(message, problem)
     return Failed(message, problem)

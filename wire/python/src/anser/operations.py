@@ -2,15 +2,24 @@
 
 import json
 from base64 import b64encode
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Generic
 from urllib.parse import quote
 
-from .batches import Condition, Delete, Get, Put, encode_operation
+from .batches import (
+    Condition,
+    Delete,
+    Get,
+    Put,
+    encode_expiry,
+    encode_operation,
+    find_refusal,
+    starts_at_once,
+)
 from .effects import Emit, Pause, Steps, Stream
 from .errors import AnserError, ConditionFailed, from_problem
-from .retries import Call, Nodes, backoff, duration
+from .retries import Call, Nodes, backoff
 from .values import (
     Codec,
     Document,
@@ -23,13 +32,13 @@ from .values import (
     parse_entry,
     parse_written,
 )
-from .watches import SILENCE_MAX_S, follow
+from .watches import follow
 
 # A consistency level, such as `quorum`, or a number of replicas.
 Level = str | int | None
 
 UPDATE_ATTEMPTS_MAX = 64
-# The node's limits on the time for a batch, a page of a range, and a page of a feed.
+# The node's limits on the time for a batch, a page of a range, and a page of a feed or the poll before it.
 BATCH_S = 10.0
 PAGE_S = 2.0
 FEED_PAGE_S = 10.0
@@ -76,11 +85,15 @@ class Operations(Generic[T]):
         if_revision: Condition = ...,
         consistency: Level = None,
     ) -> Steps[Written]:
-        """Writes a value. `if_revision` makes it a compare-and-set, where `None` requires an absent key."""
-        parameters = {**self._level(consistency), "ttl": None if ttl is None else duration(ttl)}
+        """Writes a value. `if_revision` makes it a compare-and-set, where `None` requires an absent key.
+
+        A `ttl` of `math.inf` makes the value permanent, even in a keyspace with a TTL.
+        """
+        expiry = encode_expiry(ttl, expires_at_ms)
+        parameters = {**self._level(consistency), "ttl": expiry.get("ttl")}
         headers = _guard(context, if_revision)
-        if expires_at_ms is not None:
-            headers["Anser-Expires-At-Ms"] = str(expires_at_ms)
+        if "expires_at_ms" in expiry:
+            headers["Anser-Expires-At-Ms"] = expiry["expires_at_ms"]
         call = Call(
             "PUT", self._path("kv", key), parameters, headers, self.codec.encode(value), is_write=True
         )
@@ -112,6 +125,9 @@ class Operations(Generic[T]):
         while True:
             entry = yield from self.read(key, consistency=consistency)
             value = change(entry.value)
+            # Otherwise a function that only mutates its argument would replace the value with JSON's null.
+            if value is None:
+                raise TypeError("`change` must return the new value, not None; nothing was written")
             expiry = entry.expires_at_ms if ttl is None else None
             try:
                 yield from self.put(
@@ -125,9 +141,10 @@ class Operations(Generic[T]):
             yield backoff(failures)
 
     def batch(
-        self, operations: Sequence[Get | Put[T] | Delete], *, atomic: bool = False, consistency: Level = None
+        self, operations: Iterable[Get | Put[T] | Delete], *, atomic: bool = False, consistency: Level = None
     ) -> Steps[list[Entry[T] | Written | AnserError]]:
         """Returns the result or the error of each operation. An atomic batch fails as a whole instead."""
+        operations = list(operations)
         encoded = [encode_operation(operation, self.codec) for operation in operations]
         call = Call(
             "POST",
@@ -136,12 +153,15 @@ class Operations(Generic[T]):
             {"Content-Type": "application/json"},
             json.dumps({"atomic": atomic, "operations": encoded}).encode(),
             is_write=not all(isinstance(operation, Get) for operation in operations),
-            is_repeatable=not atomic,
+            is_repeatable=not atomic and starts_at_once(operations),
             extra_s=BATCH_S,
+            find_error=find_refusal,
         )
         reply = yield from self.nodes.send(call)
         results: list[Entry[T] | Written | AnserError] = []
         for operation, result in zip(operations, reply.response.json()["results"], strict=True):
+            if result["status"] in (503, 504):
+                self.nodes.avoid(reply.url)
             if isinstance(operation, Get):
                 is_read = result["status"] in (200, 300, 404)
                 results.append(
@@ -181,7 +201,9 @@ class Operations(Generic[T]):
 
     def watch(self, key: str, *, consistency: Level = None) -> Stream[Entry[T]]:
         """Yields the state of a key, and then its latest state after each change or failover."""
-        return self._watch(self._path("watch", key), self._level(consistency))
+        call = Call("GET", self._path("watch", key), self._level(consistency))
+        # The events have only an approximation of a key that is not UTF-8.
+        return follow(self.nodes, call, lambda state: self._entry({**state, "key": key}), "message")
 
     def watch_range(
         self,
@@ -194,17 +216,26 @@ class Operations(Generic[T]):
     ) -> Stream[Entry[T]]:
         """Yields the keys of a group, and then each one that changes or is removed."""
         bounds = {"group": group, "prefix": prefix, "from": start, "to": end}
-        return self._watch(self._path("watch"), self._level(consistency) | bounds)
+        call = Call("GET", self._path("watch"), self._level(consistency) | bounds)
+        return follow(self.nodes, call, self._entry, "listed")
 
     def feed(
         self, cursor: str | None = None, *, part: str | None = None, consistency: Level = None
     ) -> Stream[FeedBatch[T]]:
-        """Yields the batches of the change feed without end. The cursor `now` omits the existing keys."""
+        """Yields the batches of the change feed without end.
+
+        The cursor `now` omits all writes before the first batch, which is requested by the first iteration.
+        """
         while True:
             body = json.dumps({"cursor": cursor, "part": part}).encode()
             # A feed accepts only two levels, so the handle's does not apply.
             call = Call(
-                "POST", self._path("feed"), {"consistency": consistency}, body=body, timeout_min_s=FEED_PAGE_S
+                "POST",
+                self._path("feed"),
+                {"consistency": consistency},
+                body=body,
+                timeout_min_s=FEED_PAGE_S,
+                extra_s=FEED_PAGE_S,
             )
             reply = yield from self.nodes.send(call)
             batch = reply.response.json()
@@ -217,10 +248,6 @@ class Operations(Generic[T]):
             cursor = batch["cursor"]
             if batch["caught_up"]:
                 yield Pause(FEED_ROUND_INTERVAL_S)
-
-    def _watch(self, path: str, parameters: Document) -> Stream[Entry[T]]:
-        call = Call("GET", path, parameters, is_stream=True, extra_s=SILENCE_MAX_S)
-        return follow(self.nodes, call, self._entry)
 
     def _path(self, route: str, *key: str) -> str:
         if "" in key:

@@ -8,6 +8,12 @@ from base64 import b64encode
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import Any
+
+# The port of `anser node --gateways`, and of the Helm chart.
+API_PORT = 7480
+# `HOST:PORT`, where the host may be an IPv6 address in brackets.
+ADDRESS = re.compile(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+):([0-9]{1,5})")
 
 
 @dataclass(frozen=True)
@@ -33,23 +39,52 @@ def read_profile(
 ) -> Cluster:
     """Reads a profile, by default that of the `anser` command.
 
-    A profile lacks the `port` of the HTTP API, so only that of `anser dev` works without one. `ca` verifies
+    `port` is that of the HTTP API, by default 7480. The profile of `anser dev` needs none. `ca` verifies
     the API's certificate, if the cluster's CA has not issued it.
     """
     file = _default_path() if path is None else Path(path)
-    profile = tomllib.loads(file.read_text(encoding="utf-8"))
     try:
-        addresses = [address.rpartition(":") for address in profile["cluster"]["addresses"]]
-        files = {name: _resolve(file.parent, profile["tls"][name]) for name in ("ca", "cert", "key")}
-    except KeyError as missing:
-        raise ValueError(f"profile {file}: {missing} is missing") from None
-    if port is not None:
-        tls = ssl.create_default_context(cafile=ca or files["ca"])
-        tls.load_cert_chain(files["cert"], files["key"])
-        return Cluster([f"https://{host}:{port}" for host, _, _ in addresses], tls)
-    if not file.with_name("dev.json").exists():
-        raise ValueError(f"profile {file}: pass `port`, the port of the nodes' `[listen] api`")
-    return Cluster([f"http://{host}:{int(quic_port) + 1}" for host, _, quic_port in addresses])
+        return _cluster_of(file, port, ca)
+    except ValueError as error:
+        raise ValueError(f"profile {file}: {error}") from None
+
+
+def _cluster_of(file: Path, port: int | None, ca: str | Path | None) -> Cluster:
+    profile = tomllib.loads(file.read_text(encoding="utf-8-sig"))
+    addresses = [_parse_address(text) for text in _setting(profile, "cluster", "addresses", list)]
+    if port is None and file.with_name("dev.json").exists():
+        return Cluster([f"http://{host}:{quic_port + 1}" for host, quic_port in addresses])
+
+    def pem(name: str) -> Path:
+        return _resolve(file.parent, _setting(profile, "tls", name, str))
+
+    tls = _load_tls(Path(ca) if ca else pem("ca"), pem("cert"), pem("key"))
+    return Cluster([f"https://{host}:{port or API_PORT}" for host, _ in addresses], tls)
+
+
+def _setting(profile: dict[str, Any], table: str, name: str, kind: type) -> Any:
+    section = profile.get(table)
+    value = section.get(name) if isinstance(section, dict) else None
+    if not value or not isinstance(value, kind):
+        raise ValueError(f"set {table}.{name} to {'a list of addresses' if kind is list else 'a path'}")
+    return value
+
+
+def _parse_address(text: object) -> tuple[str, int]:
+    match = ADDRESS.fullmatch(str(text))
+    if match is None:
+        raise ValueError(f"expected an address such as 10.0.0.1:7400, not {text!r}")
+    return match[1], int(match[2])
+
+
+def _load_tls(ca: Path, cert: Path, key: Path) -> ssl.SSLContext:
+    try:
+        tls = ssl.create_default_context(cafile=ca)
+        tls.load_cert_chain(cert, key)
+    except OSError as error:
+        # The errors of `ssl` name no file.
+        raise ValueError(f"{error}; check the files {ca}, {cert} and {key}") from None
+    return tls
 
 
 def _default_path() -> Path:

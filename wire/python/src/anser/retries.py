@@ -1,26 +1,37 @@
 """Failover and retries.
 
 Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
+Nor may a node work on its repeat once the replicas can have forgotten that attempt.
 """
 
 import math
 import random
 import time
 import uuid
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from urllib.parse import urlencode
 
 import httpx
 
 from .effects import Pause, Send, Steps
-from .errors import AnserError, Unavailable, UnknownOutcome, from_problem
+from .errors import (
+    TYPE_PREFIX,
+    AnserError,
+    Failed,
+    Unavailable,
+    UnknownOutcome,
+    from_foreign_status,
+    from_problem,
+)
 from .profiles import Cluster
 
 TIMEOUT_DEFAULT_S = 2.0
 RETRY_FOR_DEFAULT_S = 15.0
-# A node recognizes the repeat of a linearizable write for 10 s. The rest is for the repeat's way there.
-REPEAT_WITHIN_S = 8.0
+# The replicas recognize the repeat of a linearizable write for 10 s. The rest is for the repeat's way there.
+REPEAT_WITHIN_S = 9.5
+# A repeat needs this much of that time.
+REPEAT_MIN_S = 1.0
 CONNECT_WITHIN_S = 2.0
 # A node that has not replied this long after its own time limit counts as stalled.
 REPLY_MARGIN_S = 2.0
@@ -43,13 +54,15 @@ class Call:
     headers: Mapping[str, str] = field(default_factory=dict)
     body: bytes = b""
     is_write: bool = False
-    # Whether the route accepts an idempotency key.
+    # Whether an idempotency key protects the repeat of the write.
     is_repeatable: bool = True
     is_stream: bool = False
     # How long the route may be silent beyond the time limit of one read or write.
     extra_s: float = 0
     # The node's default, if that is longer than the client's.
     timeout_min_s: float = 0
+    # Finds a failure of the whole request in the body of a successful response.
+    find_error: Callable[[bytes], AnserError | None] = lambda _body: None
 
 
 @dataclass(frozen=True)
@@ -68,59 +81,72 @@ class Nodes:
         self._headers = cluster.headers()
         self._timeout_s = timeout_s
         self._retry_for_s = retry_for_s
+        self.is_closed = False
 
     def avoid(self, url: str) -> None:
         self._failed_at[url] = time.monotonic()
+
+    def is_exhausted(self, failures: int, since: float) -> bool:
+        """Whether to give up. Every node gets one attempt, however long the others have taken."""
+        return failures >= len(self._failed_at) and time.monotonic() >= since + self._retry_for_s
 
     def send(self, call: Call) -> Steps[Reply]:
         """Returns a successful response, or that of a missing key."""
         headers = {**self._headers, **call.headers}
         if call.is_write and call.is_repeatable:
             headers["Idempotency-Key"] = str(uuid.uuid4())
-        retry_until = time.monotonic() + self._retry_for_s
+        first_started = time.monotonic()
         repeat_until = math.inf
         doubt = None
-        attempts = 0
+        untried = self._by_preference()
+        failures = 0
         while True:
-            attempts += 1
             started = time.monotonic()
-            url = self._choose()
-            outcome = yield Send(self._request(url, call, headers), call.is_stream)
-            error = _error_of(outcome, url, call.is_write)
+            left_s = repeat_until - started
+            if doubt and left_s < REPEAT_MIN_S:
+                raise doubt
+            if self.is_closed:
+                raise doubt or Failed("the client is closed")
+            url = untried.pop(0)
+            outcome = yield self._attempt(url, call, headers, left_s)
+            error = _error_of(outcome, url, call)
             if error is None:
                 return Reply(outcome, url, doubt)
             if not isinstance(error, Unavailable | UnknownOutcome):
-                break
+                raise doubt or error
             self.avoid(url)
             if isinstance(error, UnknownOutcome) and doubt is None:
+                if not call.is_repeatable:
+                    raise error
                 doubt = error
-                repeat_until = started + REPEAT_WITHIN_S if call.is_repeatable else -math.inf
-            # Every node gets one attempt, however long the others have taken.
-            rounds, tried = divmod(attempts, len(self._failed_at))
-            if rounds > 0 and time.monotonic() >= retry_until:
-                break
-            if tried == 0:
-                yield backoff(rounds)
-            if time.monotonic() >= repeat_until:
-                break
-        raise doubt or error
+                repeat_until = started + REPEAT_WITHIN_S
+            failures += 1
+            if self.is_exhausted(failures, first_started):
+                raise doubt or error
+            if not untried:
+                yield backoff(failures // len(self._failed_at))
+                untried = self._by_preference()
 
-    def _choose(self) -> str:
+    def _by_preference(self) -> list[str]:
         forgotten = time.monotonic() - AVOID_FAILED_NODE_S
-        return min(self._failed_at, key=lambda url: max(self._failed_at[url], forgotten))
+        return sorted(self._failed_at, key=lambda url: max(self._failed_at[url], forgotten))
 
-    def _request(self, url: str, call: Call, headers: Mapping[str, str]) -> httpx.Request:
-        timeout_s = max(self._timeout_s, call.timeout_min_s) + len(call.body) * UPLOAD_S_PER_BYTE
+    def _attempt(self, url: str, call: Call, headers: Mapping[str, str], left_s: float) -> Send:
+        """Connecting and the node's work together fit into `left_s`."""
+        wanted_s = max(self._timeout_s, call.timeout_min_s) + len(call.body) * UPLOAD_S_PER_BYTE
+        connect_s = min(CONNECT_WITHIN_S, left_s / 2)
+        timeout_s = min(wanted_s, left_s - connect_s)
         parameters = {name: value for name, value in call.parameters.items() if value is not None}
         query = urlencode({**parameters, "timeout": duration(timeout_s)}, errors="surrogateescape")
-        limits = httpx.Timeout(timeout_s + call.extra_s + REPLY_MARGIN_S, connect=CONNECT_WITHIN_S)
-        return httpx.Request(
+        limits = httpx.Timeout(timeout_s + call.extra_s + REPLY_MARGIN_S, connect=connect_s)
+        request = httpx.Request(
             call.method,
             f"{url}/v1/{call.path}?{query}",
             headers=headers,
             content=call.body,
             extensions={"timeout": limits.as_dict()},
         )
+        return Send(request, call.is_stream, send_by=time.monotonic() + left_s - timeout_s)
 
 
 def backoff(failures: int) -> Pause:
@@ -131,12 +157,19 @@ def duration(seconds: float) -> str:
     return f"{math.ceil(seconds * 1000)}ms"
 
 
-def _error_of(outcome: httpx.Response | httpx.RequestError, url: str, is_write: bool) -> AnserError | None:
-    if isinstance(outcome, httpx.RequestError):
-        may_be_applied = is_write and not isinstance(outcome, NOT_SENT)
-        return (UnknownOutcome if may_be_applied else Unavailable)(f"{url}: {outcome!r}")
+def _error_of(outcome: httpx.Response | Exception, url: str, call: Call) -> AnserError | None:
+    if isinstance(outcome, Exception):
+        if call.is_write and not isinstance(outcome, NOT_SENT):
+            return UnknownOutcome(f"{url}: {outcome!r}; the write may have been applied")
+        return Unavailable(f"{url}: {outcome!r}; check the node, its `[listen] api` and the certificates")
     if outcome.status_code in (200, 300):
-        return None
-    is_problem = outcome.headers.get("Content-Type", "").startswith("application/problem+json")
-    error = from_problem(outcome.json() if is_problem else {"status": outcome.status_code}, is_write)
+        return None if call.is_stream else call.find_error(outcome.content)
+    try:
+        problem = outcome.json()
+        is_from_node = problem["type"].startswith(TYPE_PREFIX)
+    except (ValueError, LookupError, TypeError, AttributeError):
+        is_from_node = False
+    if not is_from_node:
+        return from_foreign_status(url, outcome.status_code, call.is_write)
+    error = from_problem(problem, call.is_write)
     return None if error.type == "key-not-found" else error

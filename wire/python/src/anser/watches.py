@@ -4,7 +4,9 @@ Invariant: the reports add up to the current state, also if keys were removed be
 """
 
 import json
+import time
 from collections.abc import Callable
+from dataclasses import replace
 
 from .effects import Emit, Pause, Receive, Stream
 from .errors import Unavailable, from_problem
@@ -16,22 +18,30 @@ SILENCE_MAX_S = 15.0
 RECONNECT_PAUSE_S = 0.25
 
 
-def follow(nodes: Nodes, call: Call, parse: Callable[[Document], Entry[T]]) -> Stream[Entry[T]]:
-    """Runs until it is closed, or until no node accepts the watch."""
+def follow(
+    nodes: Nodes, call: Call, parse: Callable[[Document], Entry[T]], completing_event: str
+) -> Stream[Entry[T]]:
+    """Runs until it is closed, or until no node serves the watch.
+
+    A connection has served once it has sent the `completing_event`, which completes the current state.
+    """
     # The reported keys that exist.
     known: set[str] = set()
+    failures = 0
+    failing_since = 0.0
     while True:
-        reply = yield from nodes.send(call)
+        reply = yield from nodes.send(replace(call, is_stream=True, extra_s=SILENCE_MAX_S))
         unconfirmed = set(known)
         pending = bytearray()
-        is_serving = True
-        while is_serving and isinstance(chunk := (yield Receive()), bytes) and chunk:
+        has_served = False
+        error = None
+        while error is None and isinstance(chunk := (yield Receive()), bytes) and chunk:
             for name, event in _take_events(pending, chunk):
+                has_served |= name == completing_event
                 if name == "problem":
                     error = from_problem(event, is_write=False)
                     if not isinstance(error, Unavailable):
                         raise error
-                    is_serving = False
                 elif name == "listed":
                     known -= unconfirmed
                     for key in sorted(unconfirmed):
@@ -45,6 +55,13 @@ def follow(nodes: Nodes, call: Call, parse: Callable[[Document], Entry[T]]) -> S
                         known.discard(entry.key)
                     yield Emit(entry)
         nodes.avoid(reply.url)
+        failures = 0 if has_served else failures + 1
+        if failures == 1:
+            failing_since = time.monotonic()
+        if nodes.is_exhausted(failures, failing_since):
+            raise error or Unavailable(
+                f"{reply.url}: the watch keeps ending early; check the node and any proxy"
+            )
         yield Pause(RECONNECT_PAUSE_S)
 
 

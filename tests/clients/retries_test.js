@@ -1,0 +1,122 @@
+// The JavaScript client against scripted servers, for the failures that real nodes cannot produce on demand.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import http from "node:http";
+import { test } from "node:test";
+import * as anser from "../../wire/javascript/src/index.js";
+
+const BUSY = { status: 503, type: "urn:anser:problem:node-busy" };
+const UNKNOWN = { status: 504, type: "urn:anser:problem:unknown-outcome" };
+const DONE = { status: 200 };
+
+let skippedMs = 0;
+const now = performance.now.bind(performance);
+performance.now = () => now() + skippedMs;
+
+/** The servers and clients of one test. */
+class Fixture {
+  /** The URL of each request. @type {string[]} */
+  asked = [];
+  /** The `timeout` of the latest request. */
+  timeoutMs = Infinity;
+  /** @type {{close: () => void}[]} */
+  open = [];
+
+  /**
+   * Starts a server with one response, which advances the clock by `takesMs`. Returns its URL.
+   * @param {number} status
+   * @param {unknown} body
+   */
+  async serve(status, body, takesMs = 0) {
+    const server = http.createServer((request, response) => {
+      const url = `http://${request.headers.host}`;
+      this.asked.push(url);
+      this.timeoutMs = parseInt(new URL(request.url ?? "", url).searchParams.get("timeout") ?? "");
+      skippedMs += takesMs;
+      response.statusCode = status;
+      request.on("end", () => response.end(typeof body === "string" ? body : JSON.stringify(body))).resume();
+    });
+    await once(server.listen(0, "127.0.0.1"), "listening");
+    this.open.push(server);
+    const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+    return `http://127.0.0.1:${port}`;
+  }
+
+  /** @param {string[]} urls */
+  connect(...urls) {
+    const db = new anser.Client({ urls }, { timeoutMs: 30_000, retryForMs: 0 });
+    this.open.unshift(db);
+    return db.keyspace("bank", anser.JSON);
+  }
+}
+
+/**
+ * @param {string} name
+ * @param {(fixture: Fixture) => Promise<void>} body
+ */
+function check(name, body) {
+  test(name, async () => {
+    const fixture = new Fixture();
+    await body(fixture).finally(() => fixture.open.forEach((resource) => resource.close()));
+  });
+}
+
+/**
+ * @param {string[]} keys
+ * @returns {anser.Operation<number>[]}
+ */
+function puts(keys) {
+  return keys.map((key) => ({ op: "put", key, value: 1 }));
+}
+
+check("the 503 of a proxy is unknown", async (fixture) => {
+  const bank = fixture.connect(await fixture.serve(503, "upstream reset"));
+  await assert.rejects(bank.put("a", 1), anser.UnknownOutcome);
+  await assert.rejects(bank.get("a"), anser.Unavailable);
+  await assert.rejects(fixture.connect(await fixture.serve(503, BUSY)).put("a", 1), anser.Unavailable);
+});
+
+check("a repeat ends while the replicas recognize it", async (fixture) => {
+  const healthy = await fixture.serve(200, {});
+  await fixture.connect(await fixture.serve(504, UNKNOWN, 4000), healthy).put("a", 1);
+  assert.ok(fixture.timeoutMs < 4000);
+  const late = fixture.connect(await fixture.serve(504, UNKNOWN, 9000), healthy);
+  await assert.rejects(late.put("a", 1), anser.UnknownOutcome);
+  assert.equal(fixture.asked.length, 3);
+});
+
+check("a batch whose operations wait is not repeated", async (fixture) => {
+  const first = await fixture.serve(504, UNKNOWN);
+  const second = await fixture.serve(200, { results: [DONE, DONE] });
+  for (const keys of [["a", "a"], Array.from({ length: 257 }, (_, number) => `${number}`)]) {
+    await assert.rejects(fixture.connect(first, second).batch(puts(keys)), anser.UnknownOutcome);
+  }
+  await fixture.connect(first, second).batch(puts(["a", "b"]));
+  assert.deepEqual(fixture.asked, [first, first, first, second]);
+});
+
+check("slow failures do not hide the last node", async (fixture) => {
+  const slow = [await fixture.serve(503, BUSY, 40_000), await fixture.serve(503, BUSY, 40_000)];
+  assert.equal(await fixture.connect(...slow, await fixture.serve(200, "7")).get("a"), 7);
+});
+
+check("a batch leaves a failing node", async (fixture) => {
+  const refusing = await fixture.serve(200, { results: [BUSY, BUSY] });
+  const failing = await fixture.serve(200, { results: [DONE, BUSY] });
+  const healthy = await fixture.serve(200, { results: [DONE, DONE] });
+  const bank = fixture.connect(refusing, failing, healthy);
+  const results = await bank.batch(puts(["a", "b"]));
+  assert.deepEqual(results.map((result) => result instanceof anser.Unavailable), [false, true]);
+  await bank.batch(puts(["a", "b"]));
+  assert.deepEqual(fixture.asked, [refusing, failing, healthy]);
+});
+
+check("a watch that never completes its listing ends", async (fixture) => {
+  const events = `data: {"key":"a"}\n\nevent: problem\ndata: ${JSON.stringify(BUSY)}\n\n`;
+  const watch = fixture.connect(await fixture.serve(200, events), await fixture.serve(200, events))
+    .watchRange("g");
+  assert.equal((await watch.next()).value?.key, "a");
+  assert.equal((await watch.next()).value?.key, "a");
+  await assert.rejects(watch.next(), anser.Unavailable);
+});

@@ -1,0 +1,130 @@
+"""The Python client against scripted servers, for the failures that real nodes cannot produce on demand."""
+
+import asyncio
+import json
+import socket
+import ssl
+import threading
+import time
+import unittest
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from typing import Any
+from unittest.mock import patch
+from urllib.parse import parse_qs, urlsplit
+
+import anser
+import httpx
+from anser import Put
+
+BUSY = {"status": 503, "type": "urn:anser:problem:node-busy"}
+UNKNOWN = {"status": 504, "type": "urn:anser:problem:unknown-outcome"}
+DONE = {"status": 200}
+
+
+class Retries(unittest.TestCase):
+    def setUp(self) -> None:
+        # The URL and the `timeout` of each request.
+        self.requests: list[tuple[str, str]] = []
+        self.skipped_s = 0.0
+        monotonic = time.monotonic
+        self.enterContext(patch("time.monotonic", lambda: monotonic() + self.skipped_s))
+
+    def serve(self, status: int, body: object, takes_s: float = 0) -> str:
+        """Starts a server with one response, which advances the clock by `takes_s`. Returns its URL."""
+        test = self
+        content = (body if isinstance(body, str) else json.dumps(body)).encode()
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_GET(self) -> None:
+                self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                test.requests.append((url, parse_qs(urlsplit(self.path).query)["timeout"][0]))
+                test.skipped_s += takes_s
+                self.send_response_only(status)
+                self.end_headers()
+                self.wfile.write(content)
+
+            do_PUT = do_POST = do_GET
+
+        server = self.enterContext(HTTPServer(("127.0.0.1", 0), Handler))
+        url = f"http://127.0.0.1:{server.server_port}"
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        self.addCleanup(server.shutdown)
+        return url
+
+    def connect(self, *urls: str) -> anser.Keyspace[Any]:
+        db = self.enterContext(anser.Client(anser.Cluster(urls), timeout=30, retry_for=0))
+        return db.keyspace("bank", anser.JSON)
+
+    def asked(self) -> list[str]:
+        return [url for url, _ in self.requests]
+
+    def test_503_of_a_proxy_is_unknown(self) -> None:
+        bank = self.connect(self.serve(503, "upstream reset"))
+        self.assertRaises(anser.UnknownOutcome, bank.put, "a", 1)
+        self.assertRaises(anser.Unavailable, bank.get, "a")
+        self.assertRaises(anser.Unavailable, self.connect(self.serve(503, BUSY)).put, "a", 1)
+
+    def test_repeat_ends_while_the_replicas_recognize_it(self) -> None:
+        self.connect(self.serve(504, UNKNOWN, takes_s=4), self.serve(200, {})).put("a", 1)
+        self.assertLess(int(self.requests[1][1].removesuffix("ms")), 4000)
+        late = self.connect(self.serve(504, UNKNOWN, takes_s=9), self.serve(200, {}))
+        self.assertRaises(anser.UnknownOutcome, late.put, "a", 1)
+        self.assertEqual(len(self.requests), 3)
+
+    def test_repeat_is_not_sent_after_a_slow_lookup(self) -> None:
+        first = self.serve(504, UNKNOWN)
+        look_up = socket.getaddrinfo
+
+        def look_up_slowly(*arguments: Any) -> Any:
+            self.skipped_s += 20 * len(self.requests)
+            return look_up(*arguments)
+
+        with patch("socket.getaddrinfo", look_up_slowly):
+            self.assertRaises(anser.UnknownOutcome, self.connect(first, self.serve(200, {})).put, "a", 1)
+        self.assertEqual(self.asked(), [first])
+
+    def test_batch_whose_operations_wait_is_not_repeated(self) -> None:
+        first = self.serve(504, UNKNOWN)
+        second = self.serve(200, {"results": [DONE] * 2})
+        for keys in (["a", "a"], map(str, range(257))):
+            with self.assertRaises(anser.UnknownOutcome):
+                self.connect(first, second).batch(Put(key, 1) for key in keys)
+        self.connect(first, second).batch([Put("a", 1), Put("b", 1)])
+        self.assertEqual(self.asked(), [first, first, first, second])
+
+    def test_slow_failures_do_not_hide_the_last_node(self) -> None:
+        urls = [self.serve(503, BUSY, takes_s=40), self.serve(503, BUSY, takes_s=40), self.serve(200, "7")]
+        self.assertEqual(self.connect(*urls).get("a"), 7)
+
+    def test_batch_leaves_a_failing_node(self) -> None:
+        refusing = self.serve(200, {"results": [BUSY, BUSY]})
+        failing = self.serve(200, {"results": [DONE, BUSY]})
+        healthy = self.serve(200, {"results": [DONE, DONE]})
+        bank = self.connect(refusing, failing, healthy)
+        batch = [Put("a", 1), Put("b", 1)]
+        self.assertEqual(list(map(type, bank.batch(batch))), [anser.Written, anser.Unavailable])
+        bank.batch(batch)
+        self.assertEqual(self.asked(), [refusing, failing, healthy])
+
+    def test_watch_that_never_completes_its_listing_ends(self) -> None:
+        events = f'data: {{"key":"a"}}\n\nevent: problem\ndata: {json.dumps(BUSY)}\n\n'
+        watch = self.connect(self.serve(200, events), self.serve(200, events)).watch_range("g")
+        self.assertEqual([next(watch).key, next(watch).key], ["a", "a"])
+        self.assertRaises(anser.Unavailable, next, watch)
+
+    def test_tls_error_during_an_asynchronous_write_is_unknown(self) -> None:
+        async def put() -> None:
+            async with anser.AsyncClient(anser.Cluster([self.serve(200, {})]), retry_for=0) as db:
+                await db.keyspace("bank", anser.JSON).put("a", 1)
+
+        with patch.object(httpx.Response, "aread", side_effect=ssl.SSLError("bad record mac")):
+            self.assertRaises(anser.UnknownOutcome, asyncio.run, put())
+
+    def test_closed_client_fails(self) -> None:
+        with anser.Client(anser.Cluster([self.serve(200, {})])) as db:
+            bank = db.keyspace("bank", anser.JSON)
+        self.assertRaisesRegex(anser.Failed, "closed", bank.put, "a", 1)
+
+
+if __name__ == "__main__":
+    unittest.main()
