@@ -1,6 +1,6 @@
 // The summary of conditions that need attention, and the progress of rebalancing.
 
-/** @import { Cluster, Condition, Member, Risk, State } from "./state.d.ts" */
+/** @import { Cluster, Condition, DeadMember, Member, Risk, State } from "./state.d.ts" */
 /** @import { Child } from "./dom.js" */
 import { badge, figures, html } from "./dom.js";
 import { duration, names, NONE, number, plural, sum } from "./format.js";
@@ -12,7 +12,7 @@ const LAG_SECONDS_MAX = 60, STALL_SECONDS = 20;
 const CERTIFICATE_SECONDS_MIN = 14 * 86400;
 /** How long a refusal, or a write to a nearly full collection, is listed. */
 const RECENT_SECONDS = 900;
-/** The most blockers and clock skews that are listed. */
+/** The most dead members, blockers and clock skews that are listed. */
 const LINES_MAX = 5;
 /** A longer line names too many members to be read. */
 const LINE_CHARACTERS_MAX = 600;
@@ -123,16 +123,33 @@ function maintenanceFindings(endsAtMs) {
   return when(true, "busy", "Maintenance", `No member is replaced or removed automatically until ${end}.`);
 }
 
+/** @type {(dead: DeadMember) => string} */
+const downtime = ({ since_ms, seconds, healing }) =>
+  `Since at least ${new Date(since_ms).toLocaleString()} (${duration(seconds)}); ${healing}.`;
+
+/**
+ * @param {Cluster} cluster
+ * @returns {Finding[]}
+ */
+function deadMemberFindings({ members, dead_members: dead }) {
+  const cutOff = 2 * dead.length >= members.length ? " This node may instead be cut off from them." : "";
+  const up = `Members up: ${number(members.length - dead.length)} of ${number(members.length)}.${cutOff}`;
+  const all = `${names(dead.map((member) => member.name))}. ${up}`;
+  return [
+    ...when(dead.length > 1, "warn", `${number(dead.length)} members are down`, all),
+    ...dead.slice(0, LINES_MAX).flatMap((member) =>
+      when(true, "warn", `${member.name} is down`, `${downtime(member)}${dead.length > 1 ? "" : ` ${up}`}`)
+    ),
+  ];
+}
+
 /**
  * @param {Cluster} cluster
  * @returns {Finding[]}
  */
 function clusterFindings(cluster) {
   const { members, health, moves, blockers, clock_skews, risks } = cluster;
-  const dead = members.filter((member) => member.state === "dead");
   const suspect = members.filter((member) => member.state === "suspect").map((member) => member.name);
-  const cutOff = 2 * dead.length >= members.length ? " This node may instead be cut off from them." : "";
-  const up = `Members up: ${number(members.length - dead.length)} of ${number(members.length)}`;
   const { o = 0, q = 0, u = 0 } = health;
   return [
     ...risks.filter((risk) => risk.kind === "site_down").flatMap(riskFindings),
@@ -143,12 +160,7 @@ function clusterFindings(cluster) {
       `${plural(q, "partition")} without a quorum`,
       "No majority of their replicas is up. Requests succeed only at lower or local levels, or through fallback nodes.",
     ),
-    ...when(
-      dead.length,
-      "warn",
-      dead.length === 1 ? `${dead[0]?.name} is down` : `${number(dead.length)} members are down`,
-      `${dead.length > 1 ? `${names(dead.map((member) => member.name))}. ` : ""}${up}.${cutOff}`,
-    ),
+    ...deadMemberFindings(cluster),
     ...memberFindings(members),
     ...when(
       u,

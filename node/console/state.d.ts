@@ -68,9 +68,20 @@ export interface Cluster {
   members: Member[];
   keyspaces: Keyspace[];
   moves: Moves | null;
+  /** Sorted by name. */
+  dead_members: DeadMember[];
   blockers: string[];
   clock_skews: string[];
   risks: Risk[];
+}
+
+export interface DeadMember {
+  name: string;
+  /** Unix time. The member may have died earlier, before this node started. */
+  since_ms: number;
+  seconds: number;
+  /** When its replicas are re-replicated, and what an operator can do. */
+  healing: string;
 }
 
 /** A change of the cluster, without the names of operators and clients. */

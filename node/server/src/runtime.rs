@@ -5,6 +5,7 @@
 //! HTTP and signals.
 
 mod actors;
+mod dead_members;
 mod events;
 mod facts;
 mod lifecycle;
@@ -16,6 +17,7 @@ mod rebuild_progress;
 mod status;
 mod switchboard;
 
+pub use dead_members::describe_healing;
 pub use lifecycle::boot::run;
 pub use lifecycle::check::check;
 pub use lifecycle::embedded::EmbeddedNode;

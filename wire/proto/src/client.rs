@@ -19,7 +19,7 @@ use crate::quorum::catch_up::{CatchUpRequest, CopyRequest};
 use crate::quorum::cut::CutReport;
 use crate::quorum::gossip::PeerState;
 pub use crate::quorum::shown_version::ShownVersion;
-use crate::risk::{ComingRemoval, ExpiringClient, RisksReply};
+use crate::risk::{ComingRemoval, DeadMember, ExpiringClient, RisksReply};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -107,6 +107,9 @@ pub enum ClientRequest {
     /// Asks for the options of all keyspaces. Sent to membership. Needs
     /// [`crate::Capability::KeyspaceOptions`].
     DescribeOptions,
+    /// Asks for the dead members. Addressed to membership, and answered by the node's monitoring. Needs
+    /// [`crate::Capability::DeadMemberReports`].
+    DescribeDeadMembers,
 }
 
 /// A request to write or delete a key.
@@ -230,6 +233,8 @@ pub enum Outcome {
     FeedRetentions(Vec<(KeyspaceId, u64)>),
     /// The reply to [`ClientRequest::DescribeOptions`]: the keyspaces that have any besides the defaults.
     Options(Vec<(KeyspaceId, KeyspaceOptions)>),
+    /// The reply to [`ClientRequest::DescribeDeadMembers`], sorted by name.
+    DeadMembers(Vec<DeadMember>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -389,6 +394,7 @@ impl ClientRequest {
             | ClientRequest::DescribeMaintenance
             | ClientRequest::DescribeFeeds
             | ClientRequest::DescribeOptions
+            | ClientRequest::DescribeDeadMembers
             | ClientRequest::CatchUp(_)
             | ClientRequest::DescribeWanLinks
             | ClientRequest::DescribeKeyspaces
@@ -448,6 +454,7 @@ impl Outcome {
             Outcome::Cuts(cuts) => cuts.iter().map(|(_, cut)| size_of_val(cut.unreachable.as_slice())).sum(),
             Outcome::Damage(reports) => reports.iter().map(|(_, report)| report.payload_bytes()).sum(),
             Outcome::JoinPolicies(policies) => size_of_val(policies.as_slice()),
+            Outcome::DeadMembers(members) => size_of_val(members.as_slice()),
             Outcome::Removals(removals) => size_of_val(removals.as_slice()),
             Outcome::Hints(hints) => size_of_val(hints.as_slice()),
             Outcome::WanLinks(links) => size_of_val(links.as_slice()),

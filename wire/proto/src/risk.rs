@@ -6,7 +6,7 @@
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
-use anser_model::ring::{DiskUsage, HeldHealing, HeldRemoval, NodeName};
+use anser_model::ring::{DiskUsage, Guard, HeldHealing, HeldRemoval, NodeName};
 use anser_model::{KeyspaceId, NodeId, PartitionId};
 use serde::{Deserialize, Serialize};
 
@@ -208,4 +208,49 @@ pub struct ComingRemoval {
     pub due_in_ms: u64,
     /// Why the member would be kept, if its removal were due now.
     pub held: Option<HeldRemoval>,
+}
+
+/// A dead member, as one node sees it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DeadMember {
+    /// The member.
+    pub member: NodeName,
+    /// The earliest time at which the node knows it to have been dead. It may have died before the node
+    /// started.
+    pub since_ms: u64,
+    /// The time from then until the reply.
+    pub down_for_ms: u64,
+    /// What becomes of its replicas.
+    pub healing: HealingOutlook,
+}
+
+impl DeadMember {
+    /// A member that has been dead for `down_for_ms` at the time `now_ms`.
+    pub fn new(member: NodeName, now_ms: u64, down_for_ms: u64, healing: HealingOutlook) -> DeadMember {
+        DeadMember { member, since_ms: now_ms.saturating_sub(down_for_ms), down_for_ms, healing }
+    }
+}
+
+/// Whether and when other members take over the replicas of a dead member, if nothing else changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum HealingOutlook {
+    /// They will.
+    Scheduled {
+        /// The time from the reply until `replace_after` and any maintenance window are over.
+        in_ms: u64,
+    },
+    /// The ring assigns its replicas to other members, and some have yet to move.
+    Started,
+    /// It holds no replicas.
+    Finished,
+    /// `replace_after` is off.
+    Off,
+    /// A guard holds the healing back, or will once it is due.
+    Held(Guard),
+    /// The ring cannot change.
+    NoVotingMajority,
+    /// Its whole data centre is down.
+    SiteDown,
 }

@@ -90,6 +90,8 @@ pub enum Capability {
     DeferredCleanups,
     /// The accepted losses in a shard's replica status slot.
     StoredAcceptances,
+    /// [`ClientRequest::DescribeDeadMembers`](crate::client::ClientRequest::DescribeDeadMembers).
+    DeadMemberReports,
 }
 
 impl Capability {
@@ -106,6 +108,7 @@ impl Capability {
             Capability::DamageRecovery | Capability::Streams => Version::SIX,
             Capability::KeptReplies
             | Capability::StoredAcceptances
+            | Capability::DeadMemberReports
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
             | Capability::MessageRuns

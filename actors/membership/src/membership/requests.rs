@@ -120,8 +120,10 @@ impl Components {
             ) => {
                 return cx.refuse(from, Refusal::NotAllowed);
             }
-            // The node answers this itself, since no machine knows the network's byte counts.
-            (ClientRequest::DescribeWanLinks, _) => return cx.refuse(from, Refusal::NotServing),
+            // The node's monitoring answers these. No machine knows the network's byte counts.
+            (ClientRequest::DescribeWanLinks | ClientRequest::DescribeDeadMembers, _) => {
+                return cx.refuse(from, Refusal::NotServing);
+            }
             (_, None) => Outcome::Failed(Failure::NotReady),
             (ClientRequest::DescribeRing, Some(record)) => Outcome::Ring(self.describe_ring(cx, &record)),
             (ClientRequest::DescribeRecord, Some(record)) => Outcome::Record(record.redacted().encode()),

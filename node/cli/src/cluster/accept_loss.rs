@@ -4,7 +4,7 @@
 //! A lost replica is rebuilt from all other replicas. If several replicas of a partition are lost together,
 //! their rebuilds wait for each other until an operator accepts the loss.
 
-use super::change;
+use super::member_ref::MemberRef;
 use crate::failure::Failure;
 use crate::output::json::Explained;
 use crate::output::name_of;
@@ -52,9 +52,9 @@ pub struct AcceptLossArgs {
     /// Accept the data loss and resume service; without this flag nothing is changed
     #[arg(long)]
     yes: bool,
-    /// Permanently abandon these nodes
-    #[arg(long, value_name = "NODE", num_args = 1.., value_parser = change::node)]
-    without: Vec<NodeName>,
+    /// Permanently abandon these nodes, given by name, ID or address
+    #[arg(long, value_name = "NODE", num_args = 1..)]
+    without: Vec<MemberRef>,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -184,10 +184,11 @@ fn voided_warning(keyspace: &str) -> String {
     )
 }
 
-/// Resolves the names given with `--without`.
-fn given_up(cluster: &ClusterReply, named: &[NodeName]) -> Result<BTreeSet<NodeId>, Failure> {
-    let node = |name: &NodeName| {
-        let member = cluster.members.iter().find(|member| member.name == *name);
+/// Resolves the members given with `--without`.
+fn given_up(cluster: &ClusterReply, named: &[MemberRef]) -> Result<BTreeSet<NodeId>, Failure> {
+    let node = |given: &MemberRef| {
+        let name = given.resolve(&cluster.members)?;
+        let member = cluster.members.iter().find(|member| member.name == name);
         member.map(|member| member.node).ok_or_else(|| Failure::usage(format!("there is no node {name}")))
     };
     named.iter().map(node).collect()

@@ -6,7 +6,8 @@
 
 mod report;
 
-use super::{change, init};
+use super::init;
+use super::member_ref::MemberRef;
 use crate::ClientArgs;
 use crate::failure::Failure;
 use anser_client::{Client, HostProfile, MemberView};
@@ -32,9 +33,9 @@ const RENEWAL_TIMEOUT: Duration = Duration::from_secs(90);
 /// Arguments of `anser cluster certificates` and `anser cluster renew-certificates`.
 #[derive(Debug, clap::Args)]
 pub struct CertificatesArgs {
-    /// Member to ask; may be repeated [default: all members]
-    #[arg(long = "node", value_name = "NAME", value_parser = change::node)]
-    nodes: Vec<NodeName>,
+    /// Name, ID or address of a member to ask; may be repeated [default: all members]
+    #[arg(long = "node", value_name = "NAME")]
+    nodes: Vec<MemberRef>,
     #[command(flatten)]
     client: ClientArgs,
 }
@@ -50,7 +51,10 @@ impl CertificatesArgs {
         let at = |failure: Failure| failure.at("cluster renew-certificates");
         let members = self.survey(AdminRequest::RenewCertificate).await.map_err(at)?;
         report::print(&members, self.client.json)?;
-        report::check_renewed(&members, &self.nodes).map_err(at)
+        // With `--node`, exactly the named members were asked.
+        let named = members.iter().filter(|_| !self.nodes.is_empty());
+        let named: Vec<NodeName> = named.map(|member| member.name.clone()).collect();
+        report::check_renewed(&members, &named).map_err(at)
     }
 
     async fn survey(&self, request: AdminRequest) -> Result<Vec<MemberCertificate>, Failure> {
@@ -95,13 +99,13 @@ impl CertificatesArgs {
 
     /// The members that `--node` names, or all of them.
     fn select(&self, members: &[MemberView]) -> Result<Vec<MemberView>, Failure> {
-        for name in &self.nodes {
+        let names = self.nodes.iter().map(|node| node.resolve(members)).collect::<Result<Vec<_>, _>>()?;
+        for name in &names {
             if members.iter().all(|member| member.name != *name) {
                 return Err(Failure::usage(format!("{name} is not a member; see `anser cluster status`")));
             }
         }
-        let selected =
-            members.iter().filter(|member| self.nodes.is_empty() || self.nodes.contains(&member.name));
+        let selected = members.iter().filter(|member| names.is_empty() || names.contains(&member.name));
         Ok(selected.cloned().collect())
     }
 }

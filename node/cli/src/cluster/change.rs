@@ -1,6 +1,7 @@
 //! Topology changes as an operator requests them: their syntax in `cluster apply`, and their validation and
 //! translation into ring changes.
 
+use super::member_ref::MemberRef;
 use super::new_node::NewNode;
 use crate::failure::Failure;
 use anser_client::ring::{MemberChange, NodeName, Weight};
@@ -13,15 +14,15 @@ use std::str::FromStr;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChangeRequest {
     /// Sets a node's weight.
-    Weight(NodeName, Weight),
+    Weight(MemberRef, Weight),
     /// Moves all replicas off a node, which remains a member.
-    Drain(NodeName),
+    Drain(MemberRef),
     /// Reverts a drain or an unfinished removal.
-    Keep(NodeName),
+    Keep(MemberRef),
     /// Decommissions a node: moves its replicas, then removes it.
-    Remove(NodeName),
+    Remove(MemberRef),
     /// Removes a dead node immediately, without waiting for its data.
-    RemoveDead(NodeName),
+    RemoveDead(MemberRef),
     /// Adds the node at this address.
     Join(HostPort),
 }
@@ -48,13 +49,13 @@ impl FromStr for ChangeRequest {
         let (kind, argument) = text.split_once('=').ok_or_else(unknown)?;
         match kind {
             "weight" => {
-                let (name, value) = argument.split_once(':').ok_or("expected weight=NODE:WEIGHT")?;
-                Ok(ChangeRequest::Weight(node(name)?, weight(value)?))
+                let (member, value) = argument.rsplit_once(':').ok_or("expected weight=NODE:WEIGHT")?;
+                Ok(ChangeRequest::Weight(member.parse()?, weight(value)?))
             }
-            "drain" => node(argument).map(ChangeRequest::Drain),
-            "keep" => node(argument).map(ChangeRequest::Keep),
-            "remove" => node(argument).map(ChangeRequest::Remove),
-            "remove-dead" => node(argument).map(ChangeRequest::RemoveDead),
+            "drain" => argument.parse().map(ChangeRequest::Drain),
+            "keep" => argument.parse().map(ChangeRequest::Keep),
+            "remove" => argument.parse().map(ChangeRequest::Remove),
+            "remove-dead" => argument.parse().map(ChangeRequest::RemoveDead),
             "join" => argument
                 .parse()
                 .map(ChangeRequest::Join)
@@ -75,11 +76,15 @@ pub async fn resolve(
     let mut new_nodes = Vec::new();
     for request in requests {
         let change = match request {
-            ChangeRequest::Weight(name, weight) => (name.clone(), MemberChange::Weight(*weight)),
-            ChangeRequest::Drain(name) => (name.clone(), MemberChange::Drain),
-            ChangeRequest::Keep(name) => (name.clone(), MemberChange::Keep),
-            ChangeRequest::Remove(name) => (name.clone(), MemberChange::Remove),
-            ChangeRequest::RemoveDead(name) => (name.clone(), MemberChange::RemoveDead),
+            ChangeRequest::Weight(member, weight) => {
+                (member.resolve(&cluster.members)?, MemberChange::Weight(*weight))
+            }
+            ChangeRequest::Drain(member) => (member.resolve(&cluster.members)?, MemberChange::Drain),
+            ChangeRequest::Keep(member) => (member.resolve(&cluster.members)?, MemberChange::Keep),
+            ChangeRequest::Remove(member) => (member.resolve(&cluster.members)?, MemberChange::Remove),
+            ChangeRequest::RemoveDead(member) => {
+                (member.resolve(&cluster.members)?, MemberChange::RemoveDead)
+            }
             ChangeRequest::Join(host) => {
                 let new_node = NewNode::connect(profile, host, cluster).await?;
                 let description = new_node.description();
@@ -174,10 +179,11 @@ mod tests {
 
     #[test]
     fn changes_are_parsed() {
-        let name = |text| NodeName::new(text).unwrap();
+        let name = |text: &str| text.parse::<MemberRef>().unwrap();
         let read = |text: &str| text.parse::<ChangeRequest>();
         for (text, expected) in [
             ("weight=n3:200", ChangeRequest::Weight(name("n3"), Weight::new(200).unwrap())),
+            ("weight=[::1]:7400:200", ChangeRequest::Weight(name("[::1]:7400"), Weight::new(200).unwrap())),
             ("remove=n2", ChangeRequest::Remove(name("n2"))),
             ("remove-dead=n2", ChangeRequest::RemoveDead(name("n2"))),
             ("join=n4.shop.test:7400", ChangeRequest::Join("n4.shop.test:7400".parse().unwrap())),
@@ -186,7 +192,9 @@ mod tests {
         ] {
             assert_eq!(read(text), Ok(expected), "{text}");
         }
-        for wrong in ["n2", "weight=n3", "weight=n3:0", "stop=n2", "join=n4", "remove="] {
+        for wrong in
+            ["n2", "weight=n3", "weight=n3:0", "weight=127.0.0.1:740", "stop=n2", "join=n4", "remove="]
+        {
             assert!(read(wrong).is_err(), "{wrong}");
         }
     }

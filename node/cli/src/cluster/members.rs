@@ -1,11 +1,12 @@
 //! Arguments of the commands that change the topology: `join`, and `cluster weight`, `drain`, `keep`,
 //! `remove`, `replace` and `apply`.
 
-use super::change::{ChangeRequest, node, weight};
+use super::change::{ChangeRequest, weight};
+use super::member_ref::MemberRef;
 use super::rebalance::RebalanceArgs;
 use crate::failure::Failure;
 use anser_client::HostPort;
-use anser_client::ring::{NodeName, Weight};
+use anser_client::ring::Weight;
 
 /// Arguments of `anser join`.
 #[derive(Debug, clap::Args)]
@@ -34,9 +35,9 @@ Within a data centre, each node stores a share of the replicas proportional to i
 Example:
   anser cluster weight n3 200    n3 stores twice as much as a node of weight 100")]
     Weight {
-        /// Name of the node
-        #[arg(value_name = "NODE", value_parser = node)]
-        node: NodeName,
+        /// Name, ID or address of the node
+        #[arg(value_name = "NODE")]
+        node: MemberRef,
         /// New weight, from 1 to 1000
         #[arg(value_name = "WEIGHT", value_parser = weight)]
         weight: Weight,
@@ -51,9 +52,9 @@ tombstone GC pauses until it returns or is removed. Draining is not needed befor
 Example:
   anser cluster drain n3    undo with: anser cluster keep n3")]
     Drain {
-        /// Name of the node to drain
-        #[arg(value_name = "NODE", value_parser = node)]
-        node: NodeName,
+        /// Name, ID or address of the node to drain
+        #[arg(value_name = "NODE")]
+        node: MemberRef,
         /// Allow the change even if too few nodes remain for the replication factor
         #[arg(long)]
         fewer_replicas: bool,
@@ -67,9 +68,9 @@ A drain can be reverted at any time, a removal only until it has finished.
 Example:
   anser cluster keep n3")]
     Keep {
-        /// Name of the node to keep
-        #[arg(value_name = "NODE", value_parser = node)]
-        node: NodeName,
+        /// Name, ID or address of the node to keep
+        #[arg(value_name = "NODE")]
+        node: MemberRef,
         #[command(flatten)]
         options: RebalanceArgs,
     },
@@ -81,9 +82,9 @@ Examples:
   anser cluster remove n3           decommission n3; stop it when the command has finished
   anser cluster remove n3 --dead    n3 is permanently lost; re-replicate from the other nodes")]
     Remove {
-        /// Name of the node to remove
-        #[arg(value_name = "NODE", value_parser = node)]
-        node: NodeName,
+        /// Name, ID or address of the node to remove
+        #[arg(value_name = "NODE")]
+        node: MemberRef,
         /// The node is permanently lost; remove it without waiting for its data
         #[arg(long)]
         dead: bool,
@@ -102,9 +103,9 @@ Examples:
   anser cluster replace n3 10.0.0.4:7400
   anser cluster replace n3 10.0.0.4:7400 --dead    n3 is permanently lost")]
     Replace {
-        /// Name of the node to replace
-        #[arg(value_name = "OLD", value_parser = node)]
-        old: NodeName,
+        /// Name, ID or address of the node to replace
+        #[arg(value_name = "OLD")]
+        old: MemberRef,
         /// QUIC address of the replacement node, as HOST:PORT
         #[arg(value_name = "ADDRESS")]
         new: HostPort,
@@ -117,6 +118,7 @@ Examples:
     /// Apply several topology changes atomically
     #[command(after_help = "\
 Changes: join=HOST:PORT, weight=NODE:WEIGHT, drain=NODE, keep=NODE, remove=NODE, remove-dead=NODE.
+NODE is a name, ID or address.
 They are applied atomically, so data moves only once. If one is invalid, none is applied.
 
 Example:

@@ -10,7 +10,7 @@ use anser_model::NodeId;
 use anser_model::ring::{DcName, LiveReplicas, SiteOutage};
 use anser_node::runtime::{DiskDamage, MemberRisks, PartialCuts, Risk, RiskContext};
 use anser_proto::quorum::gossip::PeerState;
-use anser_proto::risk::ComingRemoval;
+use anser_proto::risk::{ComingRemoval, DeadMember};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -28,6 +28,8 @@ pub(super) struct Risks {
     pub expiring_clients: Option<Risk>,
     /// `None` if no node reports them.
     pub removals: Option<Vec<ComingRemoval>>,
+    /// `None` if no node reports them.
+    pub dead_members: Option<Vec<DeadMember>>,
     /// `None` if no node reports it.
     pub damage: Option<DiskDamage>,
 }
@@ -44,12 +46,13 @@ pub(super) struct LiveReplicasJson {
 
 impl Risks {
     pub async fn find(client: &Client, cluster: &ClusterReply, ring: &Ring) -> Risks {
-        let (mut blockers, reply, clients, cuts, removals, damage) = tokio::join!(
+        let (mut blockers, reply, clients, cuts, removals, dead_members, damage) = tokio::join!(
             blockers::find(client, cluster, ring),
             client.risks(cluster),
             client.expiring_clients(cluster),
             client.cuts(cluster),
             client.removals(cluster),
+            client.dead_members(cluster),
             client.damage(cluster)
         );
         blockers.extend(reply.iter().flat_map(|reply| reply.held_healing.clone()).map(Blocker::HealingHeld));
@@ -93,6 +96,7 @@ impl Risks {
             cuts,
             expiring_clients,
             removals,
+            dead_members,
             damage,
         }
     }

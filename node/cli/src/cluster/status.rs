@@ -3,7 +3,7 @@
 use super::maintenance::ShownWindow;
 use super::risks::Risks;
 use super::status_json::StatusJson;
-use super::{auto_join, data_centres};
+use super::{auto_join, data_centres, dead_members};
 use crate::failure::Failure;
 use crate::output::name_of;
 use crate::{ClientArgs, output};
@@ -21,6 +21,9 @@ cannot finish, or why a dead member is not replaced, and how to proceed. Further
 that lack live replicas, damaged keys and what they wait for, quarantined directories, lost pages,
 a paused tombstone GC, the age of the last scrub, live members that cannot connect to each other,
 the auto-join policies, and the maintenance window.
+
+Each dead member has a line that says since when it is down, when its replicas are re-replicated,
+and which command starts that now. Commands accept a member's NODE, ADDRESS or ID.
 
 With several data centres, a second table shows how far each is behind each PEER, and its traffic
 with that PEER: over the last ten seconds, and since its nodes started. A data centre that is down,
@@ -58,6 +61,7 @@ impl StatusArgs {
             return output::json(&status.with_join_policies(policies).with_maintenance(window));
         }
         let notes = differences.iter().flat_map(|differences| notes(&cluster, differences));
+        let notes = notes.chain(risks.dead_members.iter().flat_map(|dead| dead_members::lines(dead)));
         let notes = notes.chain(ring.iter().flat_map(rebalancing_notes)).chain(risks.ring_lines());
         let notes = notes.chain(risks.removal_lines());
         let notes = notes.chain(risks.reported().into_iter().flatten().map(|risk| risk.message));

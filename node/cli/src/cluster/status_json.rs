@@ -4,6 +4,7 @@
 
 use super::auto_join::Policies;
 use super::data_centres::DataCentreJson;
+use super::dead_members::DeadMemberJson;
 use super::maintenance::ShownWindow;
 use super::risks::{LiveReplicasJson, Risks};
 use crate::output::json::Explained;
@@ -39,6 +40,8 @@ pub struct StatusJson {
     risks: Option<Vec<Risk>>,
     /// The pairs of live members without a connection; `None` if no node replies.
     cuts: Option<PartialCuts>,
+    /// `None` if no node reports them.
+    dead_members: Option<Vec<DeadMemberJson>>,
     /// The members that will be removed unless they return; `None` if no node reports them.
     removals: Option<Vec<ComingRemoval>>,
     /// The open holes and quarantined directories; `None` if no node reports them.
@@ -102,6 +105,7 @@ impl StatusJson {
             live_replicas: ring.map(|_| risks.live_replicas.clone()),
             risks: risks.reported(),
             cuts: risks.cuts.clone(),
+            dead_members: risks.dead_members.as_ref().map(|dead| dead.iter().map(Into::into).collect()),
             removals: risks.removals.clone(),
             damage: risks.damage.clone(),
             auto_join: None,

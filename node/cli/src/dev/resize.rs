@@ -49,7 +49,8 @@ pub(super) async fn run(args: &DevArgs) -> Result<()> {
     grown.write_files()?;
     grown.marker.write(&dir)?;
     let joins = new.iter().map(|plan| ChangeRequest::Join(HostPort::from(plan.quic)));
-    let leaves = dropped.iter().map(|entry| NodeName::new(&entry.name).map(ChangeRequest::Remove));
+    let leaves =
+        dropped.iter().map(|entry| NodeName::new(&entry.name).map(|name| ChangeRequest::Remove(name.into())));
     let requests = joins.map(Ok).chain(leaves).collect::<Result<Vec<ChangeRequest>, _>>()?;
     let changed = change(&layout, &requests, args.fewer_replicas, false).await;
     let gone = |entry: &NodeEntry| {

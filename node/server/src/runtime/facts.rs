@@ -24,6 +24,8 @@ pub(crate) struct Facts {
     /// `None` until the node has joined a cluster.
     pub(crate) record: Option<Arc<Record>>,
     pub(crate) peers: Arc<Peers>,
+    /// When each member was first missing from the live peers. This node is among them, since it is no peer.
+    pub(crate) dead_since: Arc<BTreeMap<NodeId, Instant>>,
     /// The members that are paused most of the time, which may include this node.
     pub(crate) stuttering: Arc<BTreeSet<NodeId>>,
     /// The long-dead members that a guard keeps from being replaced.
@@ -81,6 +83,15 @@ impl Facts {
     pub(crate) fn is_live_member(&self, node: &NodeId) -> bool {
         self.record.as_ref().is_some_and(|record| record.entry(node).is_some())
             && self.peers.get(node).is_some_and(|peer| peer.state != PeerState::Dead)
+    }
+
+    /// Brings `dead_since` up to date with the record and the peers.
+    pub(crate) fn track_dead_members(&mut self, now: Instant) {
+        let members = self.record.iter().flat_map(|record| &record.roster).map(|entry| entry.member.node);
+        let dead =
+            members.filter(|node| self.peers.get(node).is_none_or(|peer| peer.state == PeerState::Dead));
+        let since = dead.map(|node| (node, self.dead_since.get(&node).copied().unwrap_or(now)));
+        self.dead_since = Arc::new(since.collect());
     }
 
     /// Whether a peer is a live member that no partial cut separates from this node.

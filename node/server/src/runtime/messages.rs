@@ -256,16 +256,33 @@ pub(crate) fn expiry(seconds_left: u64) -> String {
     if seconds_left == 0 { "has expired".to_owned() } else { format!("expires in {}", age(seconds_left)) }
 }
 
-/// An age, in the largest unit of which it has at least two.
+/// An age, rounded to the largest unit of which it has at least two.
 pub fn age(seconds: u64) -> String {
     const UNITS: [(u64, &str); 3] = [(86_400, "days"), (3_600, "h"), (60, "min")];
     let (size, unit) = UNITS.into_iter().find(|(size, _)| seconds >= 2 * size).unwrap_or((1, "s"));
-    format!("{} {unit}", seconds / size)
+    format!("{} {unit}", seconds.saturating_add(size / 2) / size)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn age_is_rounded_to_the_nearest_unit() {
+        for (seconds, expected) in [
+            (0, "0 s"),
+            (119, "119 s"),
+            (149, "2 min"),
+            (150, "3 min"),
+            (3_599, "60 min"),
+            (4 * 3_600 - 1, "4 h"),
+            (47 * 3_600, "47 h"),
+            (72 * 3_600 - 1, "3 days"),
+            (72 * 3_600 + 1, "3 days"),
+        ] {
+            assert_eq!(age(seconds), expected);
+        }
+    }
 
     #[test]
     fn skew_message_gives_the_offset_consequence_and_remedy() {

@@ -17,6 +17,7 @@ mod renewals;
 
 use super::actors::clock::NodeClock;
 use super::actors::registry::ActorRegistry;
+use super::dead_members::Observer;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::{NodeMeter, TimelineMeter};
 use anser_gateway::stalls::StallDetector;
@@ -31,6 +32,7 @@ use anser_proto::certificate::CertificateReport;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
 use anser_proto::replicate::ReplicaRequest;
+use anser_proto::risk::DeadMember;
 use anser_proto::{Body, Envelope, Refusal, Role, Version, take_messages};
 use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink, Rejection, thread_of_session};
 use authorizer::Authorizer;
@@ -42,7 +44,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::ptr;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// After a stall, the coordinator takes no write from the network for this long. Those that waited in the
 /// socket, and the retransmissions of those that found it full, arrive meanwhile.
@@ -64,6 +66,8 @@ pub(crate) struct Switchboard {
     timelines: TimelineMeter,
     /// `None` if the Redis gateway is off.
     gateway: Option<Arc<Mailboxes>>,
+    /// The setting `[cluster] replace_after`.
+    replace_after: Option<Duration>,
 }
 
 impl Switchboard {
@@ -74,6 +78,7 @@ impl Switchboard {
         clock: NodeClock,
         stalls: Arc<StallDetector>,
         gateway: Option<Arc<Mailboxes>>,
+        replace_after: Option<Duration>,
     ) -> Switchboard {
         let tls = gateway.as_ref().map(|mailboxes| Arc::clone(&mailboxes.tls)).unwrap_or_default();
         Switchboard {
@@ -90,6 +95,7 @@ impl Switchboard {
             meter: NodeMeter::new(me),
             timelines: TimelineMeter::new(),
             gateway,
+            replace_after,
         }
     }
 
@@ -199,14 +205,27 @@ impl Switchboard {
         }
     }
 
-    /// Replaces a request for the WAN links with its reply. No machine knows the network's byte counts.
+    /// The dead members, sorted by name.
+    pub(crate) fn dead_members(&self) -> Vec<DeadMember> {
+        let observer = Observer {
+            me: self.me,
+            now: Instant::now(),
+            wall_ms: self.clock.now().wall_ms,
+            replace_after: self.replace_after,
+        };
+        observer.dead_members(&self.peers.facts())
+    }
+
+    /// Replaces a request for the WAN links or the dead members with its reply, which the console also shows.
     fn answer_from_meter(&self, envelope: &mut Envelope) {
-        if matches!(envelope.body, Body::Client(ClientRequest::DescribeWanLinks)) {
-            let clock = Hlc::from_ms(self.clock.now().wall_ms);
-            let reply = ClientReply { clock, outcome: Outcome::WanLinks(self.meter.wan_links()) };
-            std::mem::swap(&mut envelope.from, &mut envelope.to);
-            envelope.body = Body::ClientReply(reply);
-        }
+        let outcome = match envelope.body {
+            Body::Client(ClientRequest::DescribeWanLinks) => Outcome::WanLinks(self.meter.wan_links()),
+            Body::Client(ClientRequest::DescribeDeadMembers) => Outcome::DeadMembers(self.dead_members()),
+            _ => return,
+        };
+        let clock = Hlc::from_ms(self.clock.now().wall_ms);
+        std::mem::swap(&mut envelope.from, &mut envelope.to);
+        envelope.body = Body::ClientReply(ClientReply { clock, outcome });
     }
 
     /// Replaces a request about the certificate with its reply. No machine knows the certificates.

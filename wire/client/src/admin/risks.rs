@@ -4,12 +4,12 @@ use crate::client::Client;
 use crate::ring::{Ring, dead_members};
 use anser_model::ring::{DcName, LiveReplicas, SiteOutage};
 use anser_model::{KeyspaceId, KeyspaceName, NodeId, PartitionId};
-use anser_proto::Role;
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
 use anser_proto::damage::DamageReport;
 use anser_proto::drivers::retry::Attempt;
 use anser_proto::quorum::cut::CutReport;
-use anser_proto::risk::{ComingRemoval, ExpiringClient, RisksReply};
+use anser_proto::risk::{ComingRemoval, DeadMember, ExpiringClient, RisksReply};
+use anser_proto::{Capability, Role};
 use anser_quic::Kind;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -73,17 +73,52 @@ impl Client {
         }
     }
 
+    /// Like [`Client::risks`], for the members that `cluster` reports as dead. Nodes of 0.6.0 do not reply.
+    /// It may change in any release.
+    #[doc(hidden)]
+    pub async fn dead_members(&self, cluster: &ClusterReply) -> Option<Vec<DeadMember>> {
+        let dead = dead_members(cluster);
+        if dead.is_empty() {
+            return Some(Vec::new());
+        }
+        let request = ClientRequest::DescribeDeadMembers;
+        let needed = Some(Capability::DeadMemberReports);
+        let reply = self.ask_capable_member(cluster, Role::Membership, request, needed).await?;
+        let Outcome::DeadMembers(mut reports) = reply else { return None };
+        reports.retain(|report| {
+            cluster.members.iter().any(|member| member.name == report.member && dead.contains(&member.node))
+        });
+        Some(reports)
+    }
+
     pub(super) async fn ask_member(
         &self,
         cluster: &ClusterReply,
         role: Role,
         request: ClientRequest,
     ) -> Option<Outcome> {
+        self.ask_capable_member(cluster, role, request, None).await
+    }
+
+    /// Skips the members that lack the `needed` capability, since they could not decode the request.
+    async fn ask_capable_member(
+        &self,
+        cluster: &ClusterReply,
+        role: Role,
+        request: ClientRequest,
+        needed: Option<Capability>,
+    ) -> Option<Outcome> {
         let dead = dead_members(cluster);
         let view = self.shared.view();
         let mut peers: Vec<_> = view.peers.iter().filter(|peer| !dead.contains(&peer.node)).collect();
         peers.sort_by_key(|peer| peer.node != cluster.seen_by);
         for peer in peers.into_iter().take(ATTEMPTS_MAX) {
+            if let Some(needed) = needed {
+                let version = peer.version_within(&self.shared.endpoint, REPLY_TIMEOUT).await;
+                if !version.is_some_and(|version| version.supports(needed)) {
+                    continue;
+                }
+            }
             let ask = self.shared.send(peer, role, request.clone(), REPLY_TIMEOUT);
             if let Ok(Attempt::Done(outcome)) = tokio::time::timeout(REPLY_TIMEOUT, ask).await {
                 return Some(outcome);

@@ -8,10 +8,10 @@ use crate::frame::LANE_FRAME_BYTES_MAX;
 use crate::quorum::cut::CutReport;
 use crate::quorum::sync::{LISTED_PARTITIONS_MAX, MemberCondition, SyncReply};
 use crate::risk::{
-    CertificateRisks, CorruptionReport, ExpiringClient, GcPauseCause, GcPauseReport, LostPage, RiskReport,
-    RisksReply, ScrubStatus,
+    CertificateRisks, CorruptionReport, DeadMember, ExpiringClient, GcPauseCause, GcPauseReport,
+    HealingOutlook, LostPage, RiskReport, RisksReply, ScrubStatus,
 };
-use anser_model::ring::{DiskUsage, HeldHealing, HeldRemoval};
+use anser_model::ring::{DiskUsage, Guard, HeldHealing, HeldRemoval, NodeName};
 use anser_model::{Hlc, KeyspaceId, PartitionId};
 
 fn notice(rebuilding_partitions: Vec<PartitionId>) -> Body {
@@ -57,7 +57,26 @@ pub(super) fn samples() -> Vec<Body> {
             clock: Hlc::from_ms(12),
             outcome: Outcome::ExpiringClients(clients),
         }),
+        Body::Client(ClientRequest::DescribeDeadMembers),
+        Body::ClientReply(ClientReply {
+            clock: Hlc::from_ms(12),
+            outcome: Outcome::DeadMembers(dead_members()),
+        }),
     ]
+}
+
+/// One member with each outlook.
+fn dead_members() -> Vec<DeadMember> {
+    let outlooks = [
+        HealingOutlook::Scheduled { in_ms: 300 },
+        HealingOutlook::Started,
+        HealingOutlook::Finished,
+        HealingOutlook::Off,
+        HealingOutlook::Held(Guard::TooFewNodes),
+        HealingOutlook::NoVotingMajority,
+        HealingOutlook::SiteDown,
+    ];
+    outlooks.map(|healing| DeadMember::new(NodeName::new("n1").unwrap(), 12, 5, healing)).into()
 }
 
 fn damage_report() -> DamageReport {

@@ -226,7 +226,8 @@ impl<'a> Reconciliation<'a> {
         self.report.removed.extend(difference.leaving.iter().cloned());
         if !difference.keep.is_empty() {
             // A change of its own, since the removal could finish while other nodes are awaited.
-            let requests: Vec<_> = difference.keep.iter().cloned().map(ChangeRequest::Keep).collect();
+            let requests: Vec<_> =
+                difference.keep.iter().map(|name| ChangeRequest::Keep(name.clone().into())).collect();
             step = self.commit(client, &requests).await?;
             self.report.kept.extend(std::mem::take(&mut difference.keep));
         }
@@ -348,7 +349,9 @@ impl<'a> Reconciliation<'a> {
         let (isolated, down): (Vec<_>, Vec<_>) = down.into_iter().partition(|(name, host)| is_at(name, host));
         self.report.down = down.into_iter().map(|(name, _)| name.clone()).collect();
         let joins = joining.iter().chain(&isolated).map(|(_, host)| ChangeRequest::Join((*host).clone()));
-        Ok(joins.chain(difference.remove.iter().cloned().map(ChangeRequest::Remove)).collect())
+        Ok(joins
+            .chain(difference.remove.iter().map(|name| ChangeRequest::Remove(name.clone().into())))
+            .collect())
     }
 
     /// Commits one ring change, and returns a ring version that includes it.
@@ -370,7 +373,8 @@ impl<'a> Reconciliation<'a> {
         cluster: &ClusterReply,
         difference: MemberDiff,
     ) -> Result<(), Stop> {
-        let mut requests: Vec<_> = difference.keep.iter().cloned().map(ChangeRequest::Keep).collect();
+        let mut requests: Vec<_> =
+            difference.keep.iter().map(|name| ChangeRequest::Keep(name.clone().into())).collect();
         requests.extend(self.requests(cluster, &difference).await?);
         if !requests.is_empty() {
             let (planned, found) =

@@ -66,7 +66,8 @@ pub(super) async fn open(
     let mailboxes = gateway.as_ref().map(BoundGateway::mailboxes);
     let clock = NodeClock::new();
     let stalls = clock.watch_for_stalls().context("cannot start the heartbeat thread")?;
-    let switchboard = Arc::new(Switchboard::new(identity.node, clock, stalls, mailboxes));
+    let switchboard =
+        Arc::new(Switchboard::new(identity.node, clock, stalls, mailboxes, config.replace_after));
     let threads = ServingThreads::start(config.request_threads);
     let gateway = match gateway {
         Some(gateway) => Some(gateway.start(switchboard.clone(), threads.requests()).await?),

@@ -170,7 +170,7 @@ fn reload(
     network.renew(found.clone())?;
     state.tls.trust(found);
     state.set_issuer_fault(None);
-    let days = found.expires_at_s().saturating_sub(now_s()) / DAY_S;
+    let days = found.expires_at_s().saturating_sub(now_s()).saturating_add(DAY_S / 2) / DAY_S;
     tracing::info!(days, "loaded new certificates; connections switch to them within minutes");
     Ok(())
 }

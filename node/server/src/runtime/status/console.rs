@@ -11,6 +11,7 @@ use super::damage::DiskDamage;
 use super::risks::{MemberRisks, Risk, RiskContext};
 use super::sites;
 use crate::metrics::{NodeMeter, PeerRepair, RebalancingProgress};
+use crate::runtime::dead_members::describe_healing;
 use crate::runtime::events::public_events;
 use crate::runtime::facts::Facts;
 use crate::runtime::messages::{MAJORITY_CLOCK, describe_clock_skew};
@@ -21,6 +22,7 @@ use anser_model::ring::{
     Blocker, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas, RosterEntry,
 };
 use anser_proto::quorum::gossip::PeerState;
+use anser_proto::risk::DeadMember;
 use health::Health;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -93,6 +95,7 @@ impl ClusterOverview {
             "members": record.roster.iter().map(|entry| members.describe(entry)).collect::<Vec<_>>(),
             "keyspaces": keyspaces.collect::<Vec<_>>(),
             "moves": meter.rebalancing().map(|progress| moves(progress, record)),
+            "dead_members": dead_members(switchboard),
             "blockers": blockers.collect::<Vec<_>>(),
             "clock_skews": skews.collect::<Vec<_>>(),
             "risks": lines.collect::<Vec<_>>(),
@@ -128,6 +131,16 @@ impl ClusterOverview {
             Arc::new(RingSurvey::new(Arc::clone(record), down, Arc::clone(conditions)))
         }))
     }
+}
+
+fn dead_members(switchboard: &Switchboard) -> Vec<Value> {
+    let describe = |dead: &DeadMember| {
+        json!({
+            "name": dead.member.as_str(), "since_ms": dead.since_ms, "seconds": dead.down_for_ms / 1000,
+            "healing": describe_healing(dead),
+        })
+    };
+    switchboard.dead_members().iter().map(describe).collect()
 }
 
 /// The ring record, unless this node has none or was removed.

@@ -58,11 +58,13 @@ impl NetworkFacts {
                 log_events(facts.record.as_deref(), record);
                 messages::log_members(facts.record.as_deref(), record);
                 facts.record = Some(record.clone());
+                facts.track_dead_members(Instant::now());
             }
             Fact::PeersChanged(peers) => {
                 self.update_addresses(&facts, peers);
                 messages::log_liveness(&facts, peers);
                 facts.peers = peers.clone();
+                facts.track_dead_members(Instant::now());
             }
             Fact::HealingHeld(held) => facts.held_healing = held.clone(),
             Fact::RemovalsHeld(held) => {
