@@ -2,7 +2,7 @@
 //! and a lost data centre.
 
 use anser_testkit::{
-    Running, STOP_WITHIN, Setup, Signal, TestCluster, free_port, http_get, program, run, signal,
+    Running, STOP_WITHIN, Setup, Signal, TestCluster, free_port, http_get, program, run, signal, wait_for,
 };
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use std::fs::{self, File};
@@ -81,6 +81,21 @@ fn ports_in_use_are_reported_before_anything_is_removed() {
     drop(taken);
     cluster.run_dev();
     assert_eq!(cluster.anser(&["get", "k"]).exits(0).out, b"kept");
+}
+
+#[test]
+fn dev_ends_with_its_nodes_when_its_directory_is_deleted() {
+    let here = TempDir::new().unwrap();
+    let mut trial = Trial::start(here.path(), "anser-dev", &[]);
+    let dir = here.path().join("anser-dev");
+    let pid = fs::read_to_string(dir.join("n1/pid")).unwrap().trim().parse().unwrap();
+    // The node may create a file meanwhile.
+    wait_for("the directory is deleted", STOP_WITHIN, || fs::remove_dir_all(&dir).is_ok());
+    wait_for("anser dev ends", STOP_WITHIN, || trial.process.try_wait().unwrap().is_some());
+    let notes = fs::read_to_string(&trial.notes).unwrap();
+    assert!(trial.process.wait().unwrap().success() && notes.contains("was deleted"), "{notes}");
+    let node = rustix::process::Pid::from_raw(pid).unwrap();
+    assert!(rustix::process::test_kill_process(node).is_err(), "the node still runs");
 }
 
 #[test]

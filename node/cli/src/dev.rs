@@ -7,6 +7,7 @@ mod child;
 mod follow;
 mod keyspaces;
 mod layout;
+mod lock;
 mod marker;
 mod ports;
 mod redis;
@@ -26,6 +27,7 @@ use anser_model::KeyspaceName;
 use anser_node::config::ByteSize;
 use anser_node::http;
 use anyhow::{Context, Result, bail};
+use lock::DirectoryLock;
 use startup::StartupProgress;
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -98,7 +100,7 @@ pub struct DevCluster {
     restart: bool,
     ignore_quarantine: bool,
     /// Held while the cluster runs.
-    _lock: File,
+    lock: DirectoryLock,
 }
 
 impl DevCluster {
@@ -106,7 +108,7 @@ impl DevCluster {
     pub async fn start(args: &DevArgs) -> Result<DevCluster> {
         let layout = Layout::plan(&args.dir, args.dcs, args.nodes, args.port, args.fresh)?;
         let layout = layout.with_sentinel_ports(args.port, args.sentinel_port)?;
-        let lock = lock(&layout.dir)?;
+        let lock = DirectoryLock::acquire(&layout.dir)?;
         wait_for_orphans(&layout.dir).await?;
         ports::wait_until_free(&layout.nodes).await?;
         layout.make(args.fresh)?;
@@ -117,7 +119,7 @@ impl DevCluster {
             leaving: Vec::new(),
             restart,
             ignore_quarantine: args.ignore_quarantine,
-            _lock: lock,
+            lock,
         };
         for plan in &cluster.layout.nodes {
             cluster.processes.push(NodeProcess::start(plan.clone(), args.linearizable.clone())?);
@@ -140,6 +142,9 @@ impl DevCluster {
         let started = Instant::now();
         let mut completed = false;
         loop {
+            if self.lock.is_gone() {
+                bail!("{} was deleted while the cluster was starting", self.layout.dir.display());
+            }
             for process in &mut self.processes {
                 if let Some(status) = process.ended()? {
                     // Another process may have taken one of its ports.
@@ -279,24 +284,6 @@ impl DevCluster {
     }
 }
 
-/// Locks the directory against a second `anser dev`.
-fn lock(dir: &Path) -> Result<File> {
-    let unusable = || format!("cannot use the directory {}", dir.display());
-    // Not truncated, since the file may belong to another program.
-    let file = File::options().create(true).truncate(false).write(true).open(dir.join("lock"));
-    let file = file.with_context(unusable)?;
-    match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
-        Err(rustix::io::Errno::WOULDBLOCK) => {
-            bail!(
-                "another `anser dev` is running in {}; stop it, or choose another directory with --dir",
-                dir.display()
-            )
-        }
-        Err(error) => Err(error).with_context(unusable),
-    }
-}
-
 /// Waits for the nodes of a killed `dev` to exit and release their data directories. If a directory stays
 /// locked, the new node reports that itself.
 async fn wait_for_orphans(dir: &Path) -> Result<()> {
@@ -331,7 +318,8 @@ async fn advise_on_failover(layout: &Layout) {
     }
 }
 
-/// Runs the cluster until SIGINT or SIGTERM, or resizes a cluster that is already running.
+/// Runs the cluster until SIGINT, SIGTERM or the deletion of its directory, or resizes a cluster that is
+/// already running.
 pub async fn run(args: DevArgs) -> Result<()> {
     if (args.nodes.is_some() || args.dcs.is_some()) && !args.fresh && resize::is_running(&args.dir) {
         if !args.linearizable.is_empty() {
@@ -370,10 +358,17 @@ pub async fn run(args: DevArgs) -> Result<()> {
     let mut poll = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
-            _ = poll.tick() => cluster.supervise()?,
+            _ = poll.tick() => {}
             _ = interrupt.recv() => break,
             _ = terminate.recv() => break,
         }
+        if cluster.lock.is_gone() {
+            output::note(&format!("{} was deleted or moved", cluster.layout.dir.display()));
+            // A graceful shutdown would write to the directory, where a new cluster may be starting.
+            cluster.processes.iter_mut().chain(&mut cluster.leaving).for_each(NodeProcess::kill);
+            break;
+        }
+        cluster.supervise()?;
     }
     output::note(&format!("stopping {} nodes", cluster.processes.len()));
     cluster.stop().await
