@@ -117,7 +117,7 @@ fn unused_default_keyspace_takes_the_properties_in_the_backup() {
     let cluster = TestCluster::start_as(ONE_NODE);
     cluster.cli("keyspace alter default --ttl 7d --blind sibling --set-order timestamp").exits(0);
     let backup = cluster.cli("backup -").exits(0).out;
-    let restore = || cluster.anser_with_input(&["restore", "-"], &backup).exits(0).err;
+    let restore = || cluster.anser_with_input(&["restore", "-"], &backup).exits(0).warnings();
     cluster.cli("keyspace alter default --ttl 1d --set-order executor").exits(0);
     let notes = restore();
     assert!(notes.contains("ttl is 1d instead of 7d"), "an altered keyspace keeps its properties");

@@ -1,6 +1,7 @@
 //! Topology changes under client load: joining, decommissioning and removing nodes.
 
 mod autoscaling;
+mod dead_member;
 mod healing;
 mod outages;
 // It needs GNU `env`, and flags of pseudo-terminals that macOS lacks.

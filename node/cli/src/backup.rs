@@ -82,30 +82,31 @@ pub struct BackupArgs {
     file: Option<PathBuf>,
     /// Keyspaces to back up [default: all]
     #[arg(long, value_name = "NAME", value_parser = parse::keyspace, value_delimiter = ',')]
+    #[arg(help_heading = "Reading the cluster")]
     keyspace: Vec<KeyspaceName>,
     // The further names in `--keyspace A B`. An option with several values would consume a FILE after it.
     #[arg(hide = true, value_name = "NAME", value_parser = parse::keyspace, requires = "keyspace")]
     more_keyspaces: Vec<KeyspaceName>,
     /// After a complete backup, delete all but the newest N files whose names match FILE and its {time}
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Files")]
     keep: Option<NonZeroUsize>,
     /// Fail if linearizable keyspaces cannot be saved as a snapshot, instead of scanning them with a warning
-    #[arg(long, conflicts_with_all = ["no_snapshot", "verify"])]
+    #[arg(long, conflicts_with_all = ["no_snapshot", "verify"], help_heading = "Files")]
     snapshot: bool,
     /// Scan linearizable keyspaces key by key. That pauses no writes, and saves only decided values
-    #[arg(long, conflicts_with = "verify")]
+    #[arg(long, conflicts_with = "verify", help_heading = "Files")]
     no_snapshot: bool,
+    #[command(flatten, next_help_heading = "Files")]
+    incremental: BaseArgs,
+    #[command(flatten, next_help_heading = "Repositories")]
+    continuous: RepositoryArgs,
     /// Instead of writing, check that FILE or the repository is complete and intact; needs no cluster
     #[arg(long, conflicts_with_all = ["keyspace", "part", "consistency", "hint_wait", "keep", "full_every"])]
-    #[arg(conflicts_with = "allow_lost_pages", group = "inspection")]
+    #[arg(conflicts_with = "allow_lost_pages", group = "inspection", help_heading = "Inspection")]
     verify: bool,
-    #[command(flatten)]
-    incremental: BaseArgs,
-    #[command(flatten)]
-    continuous: RepositoryArgs,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Reading the cluster")]
     scan: FullScanArgs,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = None)]
     client: ClientArgs,
 }
 

@@ -1,5 +1,7 @@
 //! The options of all commands that talk to a cluster, and the connection that they open.
 
+pub mod substitution;
+
 use crate::failover::FailoverWarnings;
 use crate::failure::Failure;
 use crate::{damage, parse};
@@ -34,6 +36,11 @@ impl ClientArgs {
         self.profile.clone().map_or_else(HostProfile::default_path, Ok)
     }
 
+    /// Whether the user has chosen the profile, instead of leaving it to the default paths.
+    fn is_profile_given(&self) -> bool {
+        self.profile.is_some() || std::env::var_os("ANSER_PROFILE").is_some_and(|path| !path.is_empty())
+    }
+
     /// Reads the profile that [`Self::connect`] uses.
     pub fn host_profile(&self) -> Result<HostProfile, Failure> {
         Ok(HostProfile::from_file(self.profile_path()?)?)
@@ -64,7 +71,13 @@ impl ClientArgs {
         let path = self.profile_path()?;
         let operator = path.with_file_name("operator.toml");
         let has_both = path.ends_with("client.toml") && operator.exists();
-        Ok(HostProfile::from_file(if has_both { operator } else { path })?)
+        if !has_both {
+            return Ok(HostProfile::from_file(path)?);
+        }
+        if self.is_profile_given() {
+            substitution::record(&path, &operator);
+        }
+        Ok(HostProfile::from_file(operator)?)
     }
 
     /// Like [`Self::run`], with the [operator's profile](Self::operator_profile), which `action` also

@@ -20,6 +20,7 @@ mod failover;
 mod failure;
 mod files;
 mod health;
+mod help;
 mod interruption;
 mod keyspace;
 mod kubernetes;
@@ -45,7 +46,7 @@ pub use backup::restore::read_restore_record;
 use bulk::load;
 #[cfg(feature = "fuzzing")]
 pub use bulk::load::fuzzing::read_csv_values;
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches, Parser};
 use client::ClientArgs;
 use cluster::{init, members, repair};
 pub use data::bench::zipfian;
@@ -222,11 +223,12 @@ fn block_on(command: LocalBoxFuture<'_, Result<(), Failure>>) -> Result<(), Fail
 /// Runs the command given in the process's arguments, and returns its exit status.
 pub fn main() -> ExitCode {
     platform::disable_huge_pages();
-    let cli = match Cli::try_parse() {
+    let matches = help::with_groups(Cli::command()).try_get_matches();
+    let cli = match matches.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches)) {
         Ok(cli) => cli,
         Err(error) => return report_parse_error(&error),
     };
-    match cli.run() {
+    match client::substitution::report(cli.run()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::note(&format!("anser: {}", without_secrets(failure.to_string())));

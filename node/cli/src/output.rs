@@ -4,19 +4,22 @@
 
 pub mod json;
 pub mod progress;
+mod terminal;
 pub mod warnings;
+
+pub use terminal::{for_stdout, to_terminal};
 
 use crate::failure::Failure;
 use anser_client::ClusterReply;
 use anser_model::NodeId;
 use serde::Serialize;
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::{self, ErrorKind, Write};
 use time::OffsetDateTime;
 
-/// Writes raw bytes to stdout.
+/// Writes bytes to stdout. Only a terminal gets escapes in place of control characters.
 pub fn bytes(bytes: &[u8]) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
+    match out.write_all(&for_stdout(bytes)).and_then(|()| out.flush()) {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         Err(error) => Err(Failure::usage(format!("cannot write to stdout: {error}"))),
@@ -36,7 +39,7 @@ pub fn json(document: &impl Serialize) -> Result<(), Failure> {
 
 /// Writes a diagnostic line to stderr, ignoring errors.
 pub fn note(line: &str) {
-    let _ignored = writeln!(io::stderr().lock(), "{line}");
+    let _ignored = writeln!(io::stderr().lock(), "{}", terminal::for_stderr(line));
 }
 
 /// A key for a message: shortened, and with its control characters escaped.
@@ -65,11 +68,6 @@ pub fn write_escaped(out: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
         write!(out, "{}", chunk.invalid().escape_ascii())?;
     }
     Ok(())
-}
-
-/// Whether stdout is a terminal.
-pub fn to_terminal() -> bool {
-    io::stdout().is_terminal()
 }
 
 /// Formats a Unix time as in RFC 3339, or as `?` if it is out of range.

@@ -27,7 +27,7 @@ fn saved_rules_are_enforced_before_the_first_key_is_written() {
     run_as(&cluster, "leaked", "get payroll/ada").exits(6);
 
     let restored = cluster.anser(&["restore", RELEASED]).exits(0);
-    assert!(restored.text().contains("of 3 of 3 names") && restored.err.is_empty(), "{restored:?}");
+    assert!(restored.text().contains("of 3 of 3 names") && restored.warnings().is_empty(), "{restored:?}");
     assert_eq!(run_as(&cluster, "reports", "get payroll/ada").exits(0).text(), "100");
     run_as(&cluster, "reports", "put payroll/ada 999").exits(6);
     run_as(&cluster, "web", "put payroll/ada 101").exits(0);

@@ -98,7 +98,7 @@ fn copies_hold_the_decided_values_and_get_greater_revisions() {
 
     let target = TestCluster::start_as(ONE_NODE);
     let restored = target.cli(&format!("restore {backup} --json")).exits(0);
-    assert_eq!((&restored.json()["created"], restored.err.as_str()), (&json!(["bank"]), ""));
+    assert_eq!((&restored.json()["created"], restored.warnings().as_str()), (&json!(["bank"]), ""));
     let shown = target.cli("keyspace show bank --json").exits(0).json();
     assert_eq!((&shown["mode"], &shown["ttl"]), (&json!("linearizable"), &json!("1h")));
     let copy = check_copy(&target, "bank", &saved);

@@ -1,5 +1,5 @@
 //! On a terminal, a destructive command warns and pauses, so that Ctrl-C changes nothing. It never reads
-//! standard input.
+//! standard input. No command passes on the control characters of stored data.
 
 use super::{ring, start_new_node};
 use anser_testkit::{Running, SOON, Signal, TestCluster, binary, free_port, signal, wait_for};
@@ -84,7 +84,8 @@ fn keyspace_drop_and_new_data_centre_pause_unless_confirmed() {
     let cluster = TestCluster::start_with(&["--nodes", "1"]);
     let start = |words: &[&str]| OnTerminal::start(&cluster, words);
     cluster.anser(&["keyspace", "create", "logs"]).exits(0);
-    start(&["keyspace", "drop", "logs"]).shows("warning: keyspace logs").shows(PAUSE_NOTICE).interrupt();
+    let drop = start(&["keyspace", "drop", "logs"]).shows("operator.toml instead of");
+    drop.shows("warning: keyspace logs").shows(PAUSE_NOTICE).interrupt();
     cluster.anser(&["keyspace", "show", "logs"]).exits(0);
     start(&["keyspace", "drop", "logs", "--yes"]).shows("dropped keyspace logs").exits_without_pause(0);
     start(&["keyspace", "drop", "logs"]).shows("no keyspace logs").exits_without_pause(2);
@@ -123,4 +124,38 @@ fn blocked_command_names_the_remedy_and_the_remedy_pauses_before_losing_data() {
         .shows("partition replicas in")
         .exits_without_pause(0);
     assert!(ring(&cluster)["members"]["n3"].is_null());
+}
+
+#[test]
+fn stored_control_characters_reach_a_pipe_but_no_terminal() {
+    const TEXT: &str = "a\u{1b}[2J\u{9b}2J\u{7f}\u{202e}end";
+    let cluster = TestCluster::start_with(&["--nodes", "1"]);
+    cluster.cli("keyspace alter default --feed 1h").exits(0);
+    cluster.anser(&["put", TEXT, TEXT]).exits(0);
+    cluster.anser(&["set", "add", "tags", TEXT]).exits(0);
+    assert_eq!(cluster.anser(&["get", TEXT]).exits(0).text(), TEXT);
+    let absent = format!("absent{TEXT}");
+    let commands: [&[&str]; 10] = [
+        &["feed", "default"],
+        &["export"],
+        &["scan", "--values"],
+        &["scan", "--values", "--json"],
+        &["get", TEXT],
+        &["get", TEXT, "--json"],
+        &["get", &absent],
+        &["watch", TEXT, "--json"],
+        &["set", "members", "tags"],
+        &["set", "members", "tags", "--json"],
+    ];
+    for words in commands {
+        let mut terminal = OnTerminal::start(&cluster, words).shows("end");
+        if words[0] != "watch" {
+            terminal.wait();
+            terminal.read();
+        }
+        // A progress bar has escape sequences of its own.
+        for control in ["\u{1b}[2J", "\u{9b}", "\u{7f}", "\u{202e}"] {
+            assert!(!terminal.screen.contains(control), "{words:?}: {:?}", terminal.screen);
+        }
+    }
 }

@@ -26,6 +26,12 @@ impl CommandOutput {
         String::from_utf8_lossy(&self.out).into_owned()
     }
 
+    /// Standard error, without the note that the operator's profile was used.
+    pub fn warnings(&self) -> String {
+        let lines = self.err.split_inclusive('\n');
+        lines.filter(|line| !line.starts_with("note: this command uses the operator's profile")).collect()
+    }
+
     /// Asserts the exit status.
     #[track_caller]
     pub fn exits(self, code: i32) -> CommandOutput {

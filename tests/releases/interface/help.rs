@@ -40,7 +40,7 @@ fn command(words: &mut Vec<String>, lines: &mut Lines) {
             lines.extend(demanded.into_iter().map(|word| format!("{name}{DEMANDS}{word}")));
         } else if !line.starts_with(' ') {
             section = line;
-        } else if section == "Commands:" {
+        } else if section == "Commands:" || section.ends_with(" commands:") {
             let inside = line.split_whitespace().next().expect("a name");
             // `help` takes any command name and no flags.
             if inside != "help" {

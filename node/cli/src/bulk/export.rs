@@ -82,11 +82,15 @@ impl ExportArgs {
                 oversized += 1;
                 listed.extend((listed.len() < LISTED_MAX).then(|| output::key(&saved.key).to_string()));
             }
-            if lines.len() < CHUNK_BYTES { Ok(()) } else { sink.write(mem::take(&mut lines)).await }
+            if lines.len() < CHUNK_BYTES {
+                Ok(())
+            } else {
+                sink.write(printable(mem::take(&mut lines))).await
+            }
         });
         let incomplete = |failure: Failure| failure.and("the export is incomplete");
         read.await.map_err(incomplete)?;
-        sink.write(lines).await.map_err(incomplete)?;
+        sink.write(printable(lines)).await.map_err(incomplete)?;
         sink.finish().await.map_err(incomplete)?;
         scan.omissions.warn();
         if oversized > 0 {
@@ -108,4 +112,9 @@ impl ExportArgs {
         output::note(&format!("exported {keys} keys in {seconds:.2} s ({rate:.0} keys/s)"));
         Ok(())
     }
+}
+
+/// Whole lines, with the escapes that a terminal needs.
+fn printable(lines: Vec<u8>) -> Vec<u8> {
+    if output::to_terminal() { output::for_stdout(&lines).into_owned() } else { lines }
 }

@@ -35,7 +35,11 @@ impl LineFormat {
 }
 
 pub(super) fn write_json(out: &mut impl Write, document: &impl Serialize) -> io::Result<()> {
-    serde_json::to_writer(&mut *out, document)?;
+    if output::to_terminal() {
+        out.write_all(&output::for_stdout(&serde_json::to_vec(document)?))?;
+    } else {
+        serde_json::to_writer(&mut *out, document)?;
+    }
     out.write_all(b"\n")
 }
 

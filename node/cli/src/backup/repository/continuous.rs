@@ -44,14 +44,17 @@ pub(crate) struct RepositoryArgs {
     pub repository: Option<String>,
     /// Keep adding restore points, and retry failures
     #[arg(long, conflicts_with_all = ["list", "verify"])]
+    #[arg(help_heading = "Continuous backup")]
     follow: bool,
     /// With --follow, the interval between rounds
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
     #[arg(requires = "follow")]
+    #[arg(help_heading = "Continuous backup")]
     every: Duration,
     /// With --follow, the interval between exact points of linearizable keyspaces
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "5m")]
     #[arg(requires = "follow")]
+    #[arg(help_heading = "Continuous backup")]
     exact_every: Duration,
     /// Delete the generations that no restore within this period needs [default: delete nothing]
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
@@ -69,21 +72,25 @@ pub(crate) struct RepositoryArgs {
     misdated: Option<u64>,
     /// With --follow, serve the times of the newest points to Prometheus, at /metrics
     #[arg(long, value_name = "IP:PORT", requires = "follow", conflicts_with_all = ["list", "verify"])]
+    #[arg(help_heading = "Continuous backup")]
     metrics_listen: Option<SocketAddr>,
     /// Write the times of the newest points to this file, for node_exporter's textfile collector
     #[arg(long, value_name = "FILE", value_parser = parse::path(), conflicts_with_all = ["list", "verify"])]
     metrics_file: Option<PathBuf>,
     /// Instead of writing, print a line of JSON for each generation; needs no cluster
     #[arg(long, conflicts_with_all = ["verify", "keyspace"], group = "inspection")]
+    #[arg(help_heading = "Inspection")]
     list: bool,
     /// With --list, exit with status 3 if the newest point is older than this. Keyspaces without a feed
     /// only cause a warning, unless there are no others
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, requires = "list")]
     #[arg(conflicts_with_all = ["verify", "follow", "keyspace", "keep_for", "recipient"])]
+    #[arg(help_heading = "Inspection")]
     max_age: Option<Duration>,
     /// With --verify or --list, decrypt segments with the secret key in this file; may be repeated
     #[arg(long, value_name = "FILE", value_parser = parse::path(), requires = "inspection")]
     #[arg(conflicts_with_all = ["follow", "keyspace", "keep_for"])]
+    #[arg(help_heading = "Inspection")]
     identity: Vec<PathBuf>,
 }
 
