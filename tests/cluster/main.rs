@@ -36,6 +36,7 @@ mod failure_detection;
 #[cfg(feature = "faults")]
 mod faults;
 mod first_use;
+mod gateway_certificates;
 mod groups;
 mod healing;
 mod host_names;

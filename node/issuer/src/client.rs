@@ -12,11 +12,17 @@ use crate::tls::IssuerVerifier;
 use crate::token::{BadJoinToken, Digest, JoinToken};
 use crate::{signing_request, tls};
 use anser_quic::{
-    CertificateInfo, Credentials, HostPort, Identity, Kind, ca_validity_s, generate_key, identity_of,
+    CertificateInfo, Credentials, HostPort, Identity, Kind, ca_validity_s, generate_key, hosts_of,
+    identity_of,
 };
 use exchange::{ExchangeError, exchange};
 use rustls::pki_types::UnixTime;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
+
+/// The extension of the gateways' certificate, beside the node's. Not the name `gateway.pem`, which may be an
+/// operator's own file.
+pub const GATEWAY_EXTENSION: &str = "gateway.pem";
 
 /// The files of a node that gets its certificate from an issuer.
 #[derive(Clone, Debug)]
@@ -29,6 +35,8 @@ pub struct Enrolment {
     pub cert: PathBuf,
     /// The node's private key. The issuer's address is kept beside it, with the extension `issuer`.
     pub key: PathBuf,
+    /// The node's IP address. Requests come from it if they can, so that the certificate names it.
+    pub address: Option<IpAddr>,
     /// What the node adds to its system clock to get the cluster's time, by which it judges an answer.
     pub clock_offset_s: i64,
 }
@@ -107,6 +115,36 @@ impl Enrolment {
         self.cert.exists()
     }
 
+    /// The certificate for the node's gateways. It is a copy of the node's, unless the issuer has further
+    /// hosts.
+    pub fn gateway_cert(&self) -> PathBuf {
+        self.cert.with_extension(GATEWAY_EXTENSION)
+    }
+
+    /// Whether the gateways' certificate is missing or cannot be parsed. Releases before 0.7.0 wrote none.
+    pub fn is_gateway_cert_lost(&self) -> bool {
+        let Ok(text) = files::read_if_exists(&self.gateway_cert()) else { return false };
+        hosts_of(&text.unwrap_or_default()).is_empty()
+    }
+
+    /// Replaces a lost certificate of the gateways with the node's, which needs no issuer.
+    pub async fn restore_gateway_cert(&self) -> Result<(), FileError> {
+        let own = self.clone();
+        off_thread(move || -> Result<(), FileError> {
+            if own.is_gateway_cert_lost() {
+                files::replace(&own.gateway_cert(), &files::read(&own.cert)?, files::PUBLIC)?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// The node's address, if the certificate in this file does not name it.
+    pub async fn address_missing_from(&self, certificate: PathBuf) -> Option<IpAddr> {
+        let text = off_thread(move || files::read(&certificate)).await.ok()?;
+        self.address.filter(|address| !hosts_of(&text).contains(&(*address).into()))
+    }
+
     /// The file of the certificate or of the CAs, if it is missing or cannot be parsed.
     pub fn lost_file(&self) -> Option<&Path> {
         if self.is_certificate_lost() {
@@ -167,7 +205,7 @@ impl Enrolment {
     ) -> Result<Credentials, EnrolmentError> {
         let own = self.clone();
         let Application { issuer, verifier, request } = off_thread(move || prepare(&own)).await?;
-        let issued = match exchange(&issuer, &verifier, &request).await {
+        let issued = match exchange(&issuer, self.address, &verifier, &request).await {
             Ok(issued) => issued,
             Err(ExchangeError::Unreachable(why)) => return Err(EnrolmentError::Unreachable { issuer, why }),
             Err(ExchangeError::Untrusted) => return Err(EnrolmentError::Untrusted(issuer)),
@@ -237,11 +275,17 @@ impl Enrolment {
         }
         let now_s = UnixTime::now().as_secs().saturating_add_signed(self.clock_offset_s);
         credentials.check_at(now_s).map_err(EnrolmentError::Faulty)?;
+        if let Some(gateway) = &issued.gateway {
+            tls::check_gateway(gateway, &files::read(&self.key)?, &issued.ca, now_s)
+                .map_err(|error| invalid(&error))?;
+        }
         if self.is_ca_lost() && !self.is_certificate_lost() {
             self.check_token_ca(issued)?;
         }
         files::replace(&self.issuer_file(), &format!("{issuer}\n"), files::PUBLIC)?;
         files::replace(&self.ca, &issued.ca, files::PUBLIC)?;
+        let gateway = issued.gateway.as_ref().unwrap_or(&issued.certificate);
+        files::replace(&self.gateway_cert(), gateway, files::PUBLIC)?;
         files::replace(&self.cert, &issued.certificate, files::PUBLIC)?;
         Ok(credentials)
     }
@@ -309,7 +353,7 @@ mod tests {
     use std::time::{Duration, SystemTime};
 
     #[test]
-    fn answer_of_an_issuer_with_a_wrong_clock_changes_no_file() {
+    fn answer_with_a_wrong_clock_or_key_changes_no_file() {
         let directory = tempfile::tempdir().unwrap();
         let path = |file: &str| directory.path().join(file);
         let node = Enrolment {
@@ -317,6 +361,7 @@ mod tests {
             ca: path("ca"),
             cert: path("cert"),
             key: path("key"),
+            address: None,
             clock_offset_s: 0,
         };
         let key = KeyPair::generate().unwrap();
@@ -327,7 +372,7 @@ mod tests {
         let save = |node: &Enrolment, start: SystemTime| {
             let certificate =
                 certify_node(&ca, "n1", &key.subject_public_key_info(), start..start + hour).unwrap();
-            node.save(&Issued { certificate, ca: ca.certificate.clone() }, &issuer)
+            node.save(&Issued { certificate, ca: ca.certificate.clone(), gateway: None }, &issuer)
         };
         let now = SystemTime::now();
         for start in [now + hour, now - 2 * hour] {
@@ -337,5 +382,13 @@ mod tests {
         save(&node, now).unwrap();
         let behind = Enrolment { clock_offset_s: 3600, ..node };
         save(&behind, now + hour).unwrap();
+
+        let certificate = std::fs::read_to_string(&behind.cert).unwrap();
+        let start = now + hour;
+        let other_key = KeyPair::generate().unwrap().subject_public_key_info();
+        let gateway = Some(certify_node(&ca, "n1", &other_key, start..start + hour).unwrap());
+        let issued = Issued { certificate: certificate.clone(), ca: ca.certificate.clone(), gateway };
+        assert!(behind.save(&issued, &issuer).unwrap_err().to_string().contains("unusable certificate"));
+        assert_eq!(std::fs::read_to_string(behind.gateway_cert()).unwrap(), certificate);
     }
 }

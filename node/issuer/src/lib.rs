@@ -8,7 +8,8 @@
 //! Invariants:
 //!
 //! - No private key crosses the network, and no node holds the CA's key.
-//! - The issuer signs only node certificates, under names that it chooses itself.
+//! - The issuer signs only the certificates of nodes and their gateways. A request chooses none of their
+//!   names: these follow from its key, from the address of its connection, and from the operator's settings.
 //! - No log line or error contains a token's secret.
 //!
 //! Deliberately absent: joining the cluster, which is a decision of the ring, and key rotation, since the key
@@ -26,9 +27,9 @@ mod tls;
 mod token;
 mod token_store;
 
-pub use client::{Enrolment, EnrolmentError};
+pub use client::{Enrolment, EnrolmentError, GATEWAY_EXTENSION};
 pub use files::FileError;
-pub use protocol::{Refusal, Request};
+pub use protocol::{Issued, Refusal, Reply, Request};
 pub use server::roster::CLIENT_NAME;
 pub use server::{
     Contacts, Issuer, IssuerConfig, IssuerStatistics, RequestLabels, StartError, VALIDITY_MAX, VALIDITY_MIN,

@@ -41,18 +41,32 @@ pub(crate) enum Proof {
     MemberToken(Secret),
 }
 
+/// The issuer's answer to a [`Request`].
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Reply {
+#[non_exhaustive]
+pub enum Reply {
+    /// The issuer has signed.
     Issued(Issued),
+    /// It has not.
     Refused(Refusal),
+}
+
+impl Reply {
+    /// Parses a reply. `None` if it is malformed.
+    pub fn decode(bytes: &[u8]) -> Option<Reply> {
+        serde_json::from_slice(bytes).ok()
+    }
 }
 
 /// A node's new certificate, and the CAs that it should trust, in PEM.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Issued {
+pub struct Issued {
     pub(crate) certificate: String,
     pub(crate) ca: String,
+    /// The certificate of the node's gateways, if the issuer has further hosts. Nodes of 0.6.0 ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) gateway: Option<String>,
 }
 
 /// Why the issuer signed nothing.
@@ -141,8 +155,16 @@ mod tests {
             bytes(&request(Proof::MemberToken(Secret([1; 32])))).await,
             r#"{"proof":{"member_token":"AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE"},"signing_request":"R"}"#
         );
-        let issued = Issued { certificate: "C".to_owned(), ca: "A".to_owned() };
-        assert_eq!(bytes(&Reply::Issued(issued)).await, r#"{"issued":{"certificate":"C","ca":"A"}}"#);
+        for (gateway, golden) in [
+            (None, r#"{"issued":{"certificate":"C","ca":"A"}}"#),
+            (Some("G".to_owned()), r#"{"issued":{"certificate":"C","ca":"A","gateway":"G"}}"#),
+        ] {
+            let issued = Issued { certificate: "C".to_owned(), ca: "A".to_owned(), gateway: gateway.clone() };
+            assert_eq!(bytes(&Reply::Issued(issued)).await, golden);
+            assert!(
+                matches!(serde_json::from_str(golden), Ok(Reply::Issued(read)) if read.gateway == gateway)
+            );
+        }
         assert_eq!(bytes(&Reply::Refused(Refusal::NotMember)).await, r#"{"refused":"not_member"}"#);
         let newer = serde_json::from_str(r#"{"refused":"of_a_newer_release"}"#);
         assert!(matches!(newer, Ok(Reply::Refused(Refusal::Failed))));
@@ -152,6 +174,7 @@ mod tests {
         #[test]
         fn arbitrary_bytes_are_refused(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..200)) {
             assert_eq!(Request::decode(&bytes).err(), Some(Refusal::Malformed));
+            assert!(Reply::decode(&bytes).is_none());
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::token::Digest;
 use crate::token_store::TokenStore;
 use admission::{IssuerAdmission, Overload};
 use anser_proto::certificate::CaFingerprint;
-use anser_quic::{HostPort, LogLimiter, PemPair, ca_validity_s, cluster_of_ca, signing_ca};
+use anser_quic::{CertifiedHost, HostPort, LogLimiter, PemPair, ca_validity_s, cluster_of_ca, signing_ca};
 use authority::SigningCa;
 use roster::Roster;
 use std::collections::HashMap;
@@ -36,6 +36,8 @@ use tokio_rustls::TlsAcceptor;
 pub const VALIDITY_MIN: Duration = Duration::from_secs(10);
 /// Their longest validity.
 pub const VALIDITY_MAX: Duration = Duration::from_secs(3650 * 86_400);
+/// The most further hosts in a gateway's certificate, which must fit in a reply.
+const HOSTS_MAX: usize = 64;
 /// The time for the handshake and the request together, and again for the reply.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a failure to accept, such as a lack of file descriptors.
@@ -53,6 +55,10 @@ pub struct IssuerConfig {
     pub contacts_file: PathBuf,
     /// The validity of the issued certificates.
     pub valid_for: Duration,
+    /// Whether a node's certificate names the IP address from which its request comes.
+    pub names_address: bool,
+    /// The further hosts that the certificate of every gateway names.
+    pub hosts: Vec<CertifiedHost>,
 }
 
 /// Why an issuer cannot start.
@@ -64,6 +70,9 @@ pub enum StartError {
     /// The validity is out of range.
     #[error("the validity of certificates must be between 10s and 3650d")]
     Validity,
+    /// There are too many further hosts.
+    #[error("at most {HOSTS_MAX} hosts can be given; replace some with a wildcard, such as *.db.example.com")]
+    Hosts,
 }
 
 /// Issues node certificates to the holders of tokens, and renews those of members.
@@ -78,9 +87,12 @@ pub struct Issuer {
 impl Issuer {
     /// Checks the settings.
     pub fn new(config: IssuerConfig) -> Result<Issuer, StartError> {
-        let IssuerConfig { ca, tokens, seeds, contacts_file, valid_for } = config;
+        let IssuerConfig { ca, tokens, seeds, contacts_file, valid_for, names_address, hosts } = config;
         if !(VALIDITY_MIN..=VALIDITY_MAX).contains(&valid_for) {
             return Err(StartError::Validity);
+        }
+        if hosts.len() > HOSTS_MAX {
+            return Err(StartError::Hosts);
         }
         let cluster = cluster_of_ca(&ca.certificate).map_err(|error| StartError::Ca(error.to_string()))?;
         let acceptor = tls::acceptor(&ca).map_err(|error| StartError::Ca(error.to_string()))?;
@@ -90,7 +102,7 @@ impl Issuer {
         let ca_expires_at_s = ca_validity_s(&signer).map_or(0, |validity| validity.end);
         let statistics = Arc::new(IssuerStatistics::new(tokens.clone(), ca_expires_at_s));
         let roster = Roster::new(seeds, contacts_file);
-        let authority = SigningCa { ca, cluster, valid_for, tokens, roster };
+        let authority = SigningCa { ca, cluster, valid_for, names_address, hosts, tokens, roster };
         Ok(Issuer { acceptor, authority, fingerprint, statistics, broken_connections: LogLimiter::default() })
     }
 

@@ -10,7 +10,9 @@ use crate::{
     Enrolment, EnrolmentError, Issuer, IssuerConfig, JoinToken, NamePrefix, Refusal, Request, TokenSpec,
     TokenStore, signing_request, tls,
 };
-use anser_quic::{Identity, Kind, PemPair, certify_node, create_ca, generate_key, identity_of, issue};
+use anser_quic::{
+    Identity, Kind, PemPair, certify_node, create_ca, generate_key, hosts_of, identity_of, issue,
+};
 use rcgen::PublicKeyData as _;
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -41,18 +43,25 @@ impl Site {
     }
 
     async fn with_ca(ca: PemPair) -> Site {
+        Site::configured(ca, |_| {}).await
+    }
+
+    async fn configured(ca: PemPair, configure: impl FnOnce(&mut IssuerConfig)) -> Site {
         let directory = tempfile::tempdir().unwrap();
         let log = Arc::new(File::create(directory.path().join("log")).unwrap());
         let _log = tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log).finish());
         let contacts_file = directory.path().join("members.json");
         let tokens = TokenStore::of_ca(directory.path());
-        let config = IssuerConfig {
+        let mut config = IssuerConfig {
             ca: ca.clone(),
             tokens: tokens.clone(),
             seeds: vec![],
             contacts_file,
             valid_for: HOUR,
+            names_address: true,
+            hosts: vec![],
         };
+        configure(&mut config);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(Issuer::new(config).unwrap().serve(listener));
@@ -74,6 +83,7 @@ impl Site {
             ca: path("ca.pem"),
             cert: path("node.pem"),
             key: path("node.key"),
+            address: None,
             clock_offset_s: 0,
         }
     }
@@ -81,7 +91,7 @@ impl Site {
     async fn refusal(&self, proof: Proof, key: &str, holder: Option<&Identity>) -> ExchangeError {
         let request = Request { proof, signing_request: signing_request::create(key, holder).unwrap() };
         let verifier = IssuerVerifier::trusting(vec![self.token(HOUR).ca]);
-        exchange(&self.address.into(), &verifier, &request).await.unwrap_err()
+        exchange(&self.address.into(), None, &verifier, &request).await.unwrap_err()
     }
 
     fn log(&self) -> String {
@@ -118,6 +128,59 @@ async fn token_yields_a_node_certificate_whose_name_follows_from_the_key() {
     fs::remove_file(&machine.cert).unwrap();
     assert_eq!(machine.enrol().await.unwrap().identity(), identity, "after an interrupted first attempt");
     assert_ne!(site.machine("m2", &token).enrol().await.unwrap().identity().name, identity.name);
+}
+
+/// The hosts in a certificate's file, after the node's own name.
+fn further_hosts(file: &std::path::Path) -> Vec<String> {
+    hosts_of(&fs::read_to_string(file).unwrap()).iter().skip(1).map(ToString::to_string).collect()
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn certificate_names_the_address_of_the_connection() {
+    let site = Site::start().await;
+    // No connection to the issuer can come from an IPv6 address.
+    for (own, named) in [("127.0.0.2", "127.0.0.2"), ("::1", "127.0.0.1")] {
+        let machine = Enrolment { address: own.parse().ok(), ..site.machine("m1", &site.token(HOUR)) };
+        machine.enrol().await.unwrap();
+        assert_eq!(further_hosts(&machine.cert), [named]);
+        assert_eq!(further_hosts(&machine.gateway_cert()), [named]);
+        assert_eq!(machine.address_missing_from(machine.gateway_cert()).await.is_some(), own != named);
+    }
+}
+
+#[tokio::test]
+async fn hosts_of_the_operator_are_only_in_the_certificate_of_the_gateways() {
+    let site = Site::configured(create_ca("shop").unwrap(), |config| {
+        config.names_address = false;
+        config.hosts = vec!["*.db.example.com".parse().unwrap(), "127.0.0.9".parse().unwrap()];
+    })
+    .await;
+    let machine = site.machine("m1", &site.token(HOUR));
+    machine.enrol().await.unwrap();
+    machine.restore_gateway_cert().await.unwrap();
+    assert!(further_hosts(&machine.cert).is_empty());
+    assert_eq!(further_hosts(&machine.gateway_cert()), ["*.db.example.com", "127.0.0.9"]);
+
+    fs::write(machine.gateway_cert(), "damaged").unwrap();
+    machine.restore_gateway_cert().await.unwrap();
+    assert_eq!(fs::read(machine.gateway_cert()).unwrap(), fs::read(&machine.cert).unwrap());
+}
+
+#[tokio::test]
+async fn request_for_a_host_is_refused_and_logged() {
+    let site = Site::start().await;
+    let token = site.token(HOUR);
+    for host in ["db.example.com", "127.0.0.9"] {
+        let params = rcgen::CertificateParams::new([host.to_owned()]).unwrap();
+        let key = rcgen::KeyPair::from_pem(&generate_key().unwrap()).unwrap();
+        let signing_request = params.serialize_request(&key).unwrap().pem().unwrap();
+        let request = Request { proof: Proof::Token(token.secret.clone()), signing_request };
+        let verifier = IssuerVerifier::trusting(vec![token.ca]);
+        let refusal = exchange(&site.address.into(), None, &verifier, &request).await.unwrap_err();
+        assert_eq!(refusal, ExchangeError::Refused(Refusal::ForbiddenName));
+        site.assert_logged(&["WARN", "refused a request", host]);
+    }
 }
 
 #[tokio::test]

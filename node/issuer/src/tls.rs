@@ -11,13 +11,16 @@ use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, veri
 use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::server::{NoServerSessionStorage, ParsedCertificate};
+use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client::TlsStream};
 
-/// The name in the issuer's certificate. No holder can have it, since their DNS names have two labels.
+/// The name in the issuer's certificate. No holder can have it, since their DNS names have two labels. No
+/// gateway can, since a `CertifiedHost` is never in its domain.
 const ISSUER_NAME: &str = "issuer.anser.invalid";
 /// The protocol and its version.
 const ALPN: &[u8] = b"anser-issuer/1";
@@ -96,6 +99,14 @@ pub(crate) fn verify_chain<'a>(
         at,
         algorithms,
     )
+}
+
+/// Checks that a gateway can serve this certificate with `key`, to clients that trust `cas`. All are in PEM.
+pub(crate) fn check_gateway(certificate: &str, key: &str, cas: &str, now_s: u64) -> Result<(), SetupError> {
+    let key = anser_quic::pem::private_key(key.as_bytes()).map_err(|why| format!("the key {why}"))?;
+    let pair = CertifiedKey::from_der(certificates_in(certificate), key, &provider())?;
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(now_s));
+    Ok(verify_chain(pair.end_entity_cert()?, certificates_in(cas), now)?)
 }
 
 fn provider() -> CryptoProvider {

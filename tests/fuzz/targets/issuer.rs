@@ -1,11 +1,12 @@
-//! Fuzzes the decoders of the issuer's requests, its records of tokens and members, and join tokens. A valid
+//! Fuzzes the decoders of the issuer's messages, its records of tokens and members, and join tokens. A valid
 //! token survives a round trip, and is redacted.
 #![no_main]
 
-use anser_issuer::{Contacts, JoinToken, Request, TokenRecord, redact};
+use anser_issuer::{Contacts, JoinToken, Reply, Request, TokenRecord, redact};
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let _ = Request::decode(input);
+    let _ = Reply::decode(input);
     let text = String::from_utf8_lossy(input);
     let _ = TokenRecord::decode(&text);
     let _ = Contacts::decode(&text);

@@ -66,8 +66,9 @@ pub use server::{
 };
 #[cfg(feature = "server")]
 pub use tls::certificates::{
-    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, certify, certify_node, cluster_of_ca, create_ca,
-    generate_key, identity_of, issue, renew, renew_until, share_a_certificate, signing_ca,
+    CA_DAYS, CertificateError, LEAF_DAYS, PemPair, certify, certify_addresses, certify_gateway, certify_node,
+    cluster_of_ca, create_ca, generate_key, identity_of, issue, renew, renew_until, share_a_certificate,
+    signing_ca,
 };
 #[cfg(feature = "server")]
 pub use tls::check::{CertificateFault, check_listener};
@@ -75,6 +76,8 @@ pub use tls::check::{CertificateFault, check_listener};
 pub use tls::client_certificates::{CertificateUse, ClientCertificates};
 pub use tls::credential_files::CredentialFiles;
 pub use tls::credentials::{Credentials, CredentialsError};
+#[cfg(feature = "server")]
+pub use tls::hosts::{BadCertifiedHost, CertifiedHost, hosts_of};
 pub use tls::identity::{BadIdentity, CertificateInfo, Identity, Kind, is_name};
 pub use tls::pem;
 #[cfg(feature = "server")]

@@ -10,6 +10,8 @@ pub(crate) mod check;
 pub(crate) mod client_certificates;
 pub(crate) mod credential_files;
 pub(crate) mod credentials;
+#[cfg(feature = "server")]
+pub(crate) mod hosts;
 pub(crate) mod identity;
 pub mod pem;
 mod provider;

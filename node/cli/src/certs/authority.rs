@@ -1,23 +1,27 @@
 //! The state of `anser certs cluster`: the CA, and the key and certificate of every holder, as the files
-//! `ca.pem`, `ca.key`, `NAME.pem` and `NAME.key`.
+//! `ca.pem`, `ca.key`, `NAME.pem` and `NAME.key`. A node with host names also has `NAME.gateway.pem`.
 //!
 //! Invariant: a usable key is never replaced, and a CA is created only where no certificate exists. A key is
 //! saved before its certificate and deleted before it, so a run can be interrupted at any point.
 
 use crate::files::replace_private;
+use anser_issuer::GATEWAY_EXTENSION;
 use anser_quic::{
-    CertificateError, HostPort, Kind, PemPair, certify, cluster_of_ca, create_ca, identity_of, is_name,
-    issue, pem, renew, share_a_certificate,
+    CertificateError, CertifiedHost, HostPort, Kind, PemPair, certify, certify_addresses, certify_gateway,
+    cluster_of_ca, create_ca, hosts_of, identity_of, is_name, issue, pem, renew, share_a_certificate,
 };
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::IpAddr;
 use std::path::Path;
 
 /// The name of the operator's certificate.
 pub(super) const OPERATOR: &str = "operator";
 /// The name of the default client's certificate.
 pub(super) const CLIENT: &str = "client";
+/// The extensions of a holder's files.
+const EXTENSIONS: [&str; 3] = ["key", "pem", GATEWAY_EXTENSION];
 
 /// The contents of files, by file name.
 pub(super) type CertFiles = BTreeMap<String, String>;
@@ -29,7 +33,10 @@ pub(super) fn read(directory: &Path) -> Result<CertFiles> {
     for entry in fs::read_dir(directory).with_context(|| unreadable(directory))? {
         let path = entry.with_context(|| unreadable(directory))?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
-        if name.strip_suffix(".pem").or(name.strip_suffix(".key")).is_some_and(is_name) {
+        if name
+            .split_once('.')
+            .is_some_and(|(stem, extension)| is_name(stem) && EXTENSIONS.contains(&extension))
+        {
             files.insert(name.into_owned(), pem::read(&path).with_context(|| unreadable(&path))?);
         }
     }
@@ -125,14 +132,45 @@ impl ClusterCerts {
         let is_new = old_key.as_ref() != Some(&pair.key);
         self.leaves.extend([(certificate_file, pair.certificate), (key_file, pair.key)]);
         self.issued.insert(name.to_owned());
+        if kind == Kind::Node {
+            self.issue_gateway(name, &[])?;
+        }
         Ok(is_new)
+    }
+
+    /// Puts a node's IP address, if it has one, into the certificate that this run has issued.
+    pub fn name_address(&mut self, name: &str, address: Option<IpAddr>) -> Result<()> {
+        let certificate = certify_addresses(&self.ca, self.certificate(name)?, address.as_slice())?;
+        self.leaves.insert(format!("{name}.pem"), certificate);
+        Ok(())
+    }
+
+    /// The hosts in the certificate of a node's gateways, if it has one.
+    pub fn gateway_hosts(&self, name: &str) -> Vec<CertifiedHost> {
+        self.leaves.get(&format!("{name}.{GATEWAY_EXTENSION}")).map(|text| hosts_of(text)).unwrap_or_default()
+    }
+
+    /// Issues the certificate of a node's gateways for these hosts. Without any, renews an existing one.
+    pub fn issue_gateway(&mut self, name: &str, hosts: &[CertifiedHost]) -> Result<()> {
+        let hosts = if hosts.is_empty() { self.gateway_hosts(name) } else { hosts.to_vec() };
+        if !hosts.is_empty() {
+            let certificate = certify_gateway(&self.ca, self.certificate(name)?, &hosts)?;
+            self.leaves.insert(format!("{name}.{GATEWAY_EXTENSION}"), certificate);
+        }
+        Ok(())
+    }
+
+    fn certificate(&self, name: &str) -> Result<&str> {
+        let certificate = self.leaves.get(&format!("{name}.pem"));
+        certificate.map(String::as_str).with_context(|| format!("{name}.pem is missing"))
     }
 
     /// The certificates that this run has not renewed, by file name, each with its remedy.
     pub fn skipped(&self) -> BTreeMap<String, String> {
         let certificates =
             self.leaves.iter().filter_map(|(file, text)| Some((file.strip_suffix(".pem")?, text)));
-        let skipped = certificates.filter(|(name, _)| !self.issued.contains(*name));
+        // The certificate of a gateway is renewed with that of its node.
+        let skipped = certificates.filter(|(name, _)| is_name(name) && !self.issued.contains(*name));
         skipped.map(|(name, text)| (format!("{name}.pem"), self.remedy(name, text))).collect()
     }
 
@@ -156,10 +194,11 @@ impl ClusterCerts {
         nodes.map(|holder| holder.name).collect()
     }
 
-    /// Drops a holder's key and certificate.
+    /// Drops a holder's key and certificates.
     pub fn forget(&mut self, name: &str) {
-        self.leaves.remove(&format!("{name}.key"));
-        self.leaves.remove(&format!("{name}.pem"));
+        for extension in EXTENSIONS {
+            self.leaves.remove(&format!("{name}.{extension}"));
+        }
     }
 
     /// The whole state.
@@ -176,13 +215,13 @@ impl ClusterCerts {
         ("ca.pem".to_owned(), self.ca.certificate.clone())
     }
 
-    /// A holder's certificate and key under the file name `stem`, and `ca.pem`.
+    /// A holder's certificates and key under the file name `stem`, and `ca.pem`.
     pub fn credentials(&self, name: &str, stem: &str) -> CertFiles {
         let file = |extension| {
             let text = self.leaves.get(&format!("{name}.{extension}"))?;
             Some((format!("{stem}.{extension}"), text.clone()))
         };
-        ["key", "pem"].into_iter().filter_map(file).chain([self.ca_certificate()]).collect()
+        EXTENSIONS.into_iter().filter_map(file).chain([self.ca_certificate()]).collect()
     }
 
     /// Like [`Self::credentials`], with a profile for these addresses.

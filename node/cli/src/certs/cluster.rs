@@ -9,7 +9,7 @@ use super::token::{self, Created};
 use super::volumes::VolumeArgs;
 use crate::cluster::init::{check_distinct, parse_member};
 use crate::{output, parse};
-use anser_quic::{HostPort, Kind, LEAF_DAYS};
+use anser_quic::{CertifiedHost, HostPort, Kind, LEAF_DAYS};
 use anyhow::{Context, Result, bail};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,6 +51,11 @@ pub struct ClusterArgs {
     /// Address for the profiles, as HOST:PORT; repeatable [default: the members' addresses]
     #[arg(long = "address", value_name = "ADDRESS", value_delimiter = ',')]
     addresses: Vec<HostPort>,
+    /// Further host name, *.DOMAIN or IP address in each member's NODE.gateway.pem; repeatable
+    /// [default: those that the file has]
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
+    #[arg(requires = "members", conflicts_with = "from")]
+    hosts: Vec<CertifiedHost>,
     /// Directory of the state: the CA, and all keys, certificates and profiles
     #[arg(long, value_parser = parse::path())]
     dir: Option<PathBuf>,
@@ -149,6 +154,9 @@ impl ClusterArgs {
         }
         report.replaced = self.replace_keys(&mut authority, &removed)?;
         report.renewed.retain(|name| !report.replaced.contains(name));
+        for (name, address) in &self.members {
+            self.name_hosts(&mut authority, name, address).with_context(|| format!("node {name}"))?;
+        }
 
         if let Some(directory) = &self.dir {
             // A new key beside the old certificate would fail every later run. A key alone is certified.
@@ -209,6 +217,17 @@ impl ClusterArgs {
             report.skipped.insert(path.display().to_string(), remedy.to_owned());
         }
         Ok(Report { unlisted, ..report })
+    }
+
+    /// Makes a member's certificates name its address and the further hosts.
+    fn name_hosts(&self, authority: &mut ClusterCerts, name: &str, address: &HostPort) -> Result<()> {
+        let own = CertifiedHost::of(address);
+        authority.name_address(name, own.as_ref().and_then(CertifiedHost::address))?;
+        let mut hosts =
+            if self.hosts.is_empty() { authority.gateway_hosts(name) } else { self.hosts.clone() };
+        // The Helm chart has a setting for its gateways' certificate, and a Secret has a size limit.
+        hosts.extend(own.filter(|host| host.address().is_none() && self.from.is_none()));
+        authority.issue_gateway(name, &hosts)
     }
 
     /// With `--prune`, the keys that the cluster has removed. The command also works while the cluster is

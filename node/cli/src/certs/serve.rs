@@ -7,7 +7,7 @@ use anser_issuer::{Issuer, IssuerConfig, TokenStore};
 use anser_node::config::LogFormat;
 use anser_node::duration;
 use anser_node::http::serve_issuer_metrics;
-use anser_quic::HostPort;
+use anser_quic::{CertifiedHost, HostPort};
 use anyhow::{Context, Result};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -17,8 +17,9 @@ use tokio::net::TcpListener;
 /// Arguments of `anser certs serve`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Run it on the machine that holds the CA's key, not on a node. It signs only node certificates, and
-chooses their names. While it is down, no machine can be added, and no certificate is renewed.
+Run it on the machine that holds the CA's key, not on a node. It signs only the certificates of nodes
+and their gateways, and chooses their names. While it is down, no machine can be added, and no
+certificate is renewed.
 
 Example:
   anser certs serve --ca certs --listen 10.0.0.10:7390 --seeds anser.internal:7400")]
@@ -35,6 +36,12 @@ pub struct ServeArgs {
     /// Validity of the certificates; nodes renew them after half of it
     #[arg(long, value_name = "DURATION", default_value = "90d", value_parser = duration::parse)]
     valid_for: Duration,
+    /// Further host name, *.DOMAIN or IP address in the certificate of every gateway; repeatable
+    #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
+    hosts: Vec<CertifiedHost>,
+    /// Leave out of the certificates the IP address from which a request comes, such as that of a proxy
+    #[arg(long)]
+    no_address: bool,
     /// TCP address for Prometheus metrics at /metrics, without authentication [default: none]
     #[arg(long, value_name = "IP:PORT")]
     metrics: Option<SocketAddr>,
@@ -51,6 +58,8 @@ impl ServeArgs {
             seeds: self.seeds,
             contacts_file: self.ca.join("members.json"),
             valid_for: self.valid_for,
+            names_address: !self.no_address,
+            hosts: self.hosts,
         })?;
         let mut signals = Signals::listen()?;
         let listener = listen(self.listen).await?;

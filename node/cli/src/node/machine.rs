@@ -4,7 +4,7 @@
 //! Invariant: only a file that this command has written is ever replaced.
 
 use crate::{files, parse};
-use anser_issuer::Enrolment;
+use anser_issuer::{Enrolment, GATEWAY_EXTENSION};
 use anser_model::ring::{DcName, ZoneName};
 use anser_node::config::NodeConfig;
 use anser_quic::HostPort;
@@ -19,6 +19,9 @@ use std::time::Duration;
 const HEADER: &str = "# Written by `anser node --token-file` at every start. Do not edit it.";
 /// The time limit for a DNS lookup.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// The ports of `--gateways`. The Python and JavaScript clients assume the second one.
+const REDIS_PORT: u16 = 6379;
+const API_PORT: u16 = 7480;
 
 /// The options of a node without a configuration file.
 #[derive(Debug, clap::Args)]
@@ -47,6 +50,10 @@ pub struct MachineArgs {
     /// The address at which others reach this node [default: --listen]
     #[arg(long, value_name = "HOST:PORT")]
     advertise: Option<HostPort>,
+    /// Serve Redis clients on port 6379 and the HTTP API on port 7480 of the --listen address, with TLS and a
+    /// certificate from the issuer
+    #[arg(long)]
+    gateways: bool,
 }
 
 impl MachineArgs {
@@ -100,13 +107,21 @@ impl MachineArgs {
         {
             listen.push_str(&format!("http = \"{}\"\n", SocketAddr::new(quic.ip(), port)));
         }
+        let mut redis = String::new();
+        if self.gateways {
+            for (key, port) in [("redis", REDIS_PORT), ("api", API_PORT)] {
+                listen.push_str(&format!("{key} = \"{}\"\n", SocketAddr::new(quic.ip(), port)));
+            }
+            redis = format!("\n[redis]\ncert = \"tls/node.{GATEWAY_EXTENSION}\"\nkey = \"tls/node.key\"\n");
+        }
         // JSON's strings and arrays are also TOML's.
         Ok(format!(
             "{HEADER}\n\n\
              [node]\ndc = \"{}\"\nzone = \"{}\"\ndata_dir = \"data\"\n\n\
              [listen]\n{listen}\n\
              [cluster]\nseeds = {}\n\n\
-             [tls]\nca = \"tls/ca.pem\"\ncert = \"tls/node.pem\"\nkey = \"tls/node.key\"\ntoken_file = {}\n",
+             [tls]\nca = \"tls/ca.pem\"\ncert = \"tls/node.pem\"\nkey = \"tls/node.key\"\ntoken_file = {}\n\
+             {redis}",
             self.dc,
             self.zone,
             json!(seeds),

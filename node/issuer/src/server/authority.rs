@@ -3,6 +3,9 @@
 //! Invariant: a name follows from the requested key alone. With a token it is the token's prefix and the
 //! start of the node's ID; in a renewal it is the name of the member with that key. The issuer therefore
 //! keeps no record of names, and a repeated request has the same result.
+//!
+//! The only IP address in a node's certificate is that of its connection, which the handshake has proved.
+//! A request cannot ask for a host, since a stolen token could then pose as any gateway.
 
 use super::roster::Roster;
 use crate::files::off_thread;
@@ -12,8 +15,11 @@ use crate::tls;
 use crate::token::Secret;
 use crate::token_store::{NamePrefix, TokenState, TokenStore};
 use anser_model::NodeId;
-use anser_quic::{CertificateInfo, Identity, Kind, PemPair, certify_node};
-use std::net::SocketAddr;
+use anser_quic::{
+    CertificateError, CertificateInfo, CertifiedHost, Identity, Kind, PemPair, certify_addresses,
+    certify_gateway, certify_node,
+};
+use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, SystemTime};
 
 /// The digits of the node's ID in a name.
@@ -29,6 +35,8 @@ pub(super) struct SigningCa {
     pub(super) ca: PemPair,
     pub(super) cluster: String,
     pub(super) valid_for: Duration,
+    pub(super) names_address: bool,
+    pub(super) hosts: Vec<CertifiedHost>,
     pub(super) tokens: TokenStore,
     pub(super) roster: Roster,
 }
@@ -51,7 +59,7 @@ impl SigningCa {
     ) -> Result<Issued, Refusal> {
         let mut subject = Subject::default();
         let outcome = match request {
-            Ok(request) => self.issue(request, &mut subject).await,
+            Ok(request) => self.issue(request, from.ip(), &mut subject).await,
             Err(refusal) => Err(refusal),
         };
         let Subject { token, node, requested } = subject;
@@ -63,7 +71,7 @@ impl SigningCa {
         outcome
     }
 
-    async fn issue(&self, request: Request, subject: &mut Subject) -> Result<Issued, Refusal> {
+    async fn issue(&self, request: Request, from: IpAddr, subject: &mut Subject) -> Result<Issued, Refusal> {
         let signing_request = SigningRequest::verify(&request.signing_request)?;
         let node = signing_request.node();
         let name = match request.proof {
@@ -91,11 +99,19 @@ impl SigningCa {
             subject.requested = Some(excess.chars().take(LOGGED_CHARS_MAX).collect());
             return Err(Refusal::ForbiddenName);
         }
+        self.sign(&holder.name, &signing_request.public_key, from).map_err(failed)
+    }
+
+    fn sign(&self, name: &str, public_key: &[u8], from: IpAddr) -> Result<Issued, CertificateError> {
         let now = SystemTime::now();
         let start = now - (self.valid_for / BACKDATING_DIVISOR).min(BACKDATING_MAX);
         let validity = start..now + self.valid_for;
-        let certificate = certify_node(&self.ca, &holder.name, &signing_request.public_key, validity);
-        Ok(Issued { certificate: certificate.map_err(failed)?, ca: self.ca.certificate.clone() })
+        let mut certificate = certify_node(&self.ca, name, public_key, validity)?;
+        if self.names_address {
+            certificate = certify_addresses(&self.ca, &certificate, &[from])?;
+        }
+        let gateway = (!self.hosts.is_empty()).then(|| certify_gateway(&self.ca, &certificate, &self.hosts));
+        Ok(Issued { certificate, ca: self.ca.certificate.clone(), gateway: gateway.transpose()? })
     }
 
     /// The prefix of a token, if the token is valid.

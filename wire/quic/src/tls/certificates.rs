@@ -3,6 +3,7 @@
 //! All input and output is PEM text. Keys are Ed25519, randomly generated and never derived. Deliberately
 //! absent: file I/O.
 
+use crate::tls::hosts::{CertifiedHost, hosts_of};
 use crate::tls::identity::{Identity, Kind, NAME_BYTES_MAX, dns_name, is_name, uri};
 use crate::tls::pem;
 use rcgen::{
@@ -10,6 +11,7 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ED25519, SanType, SubjectPublicKeyInfo,
 };
 use rustls_pki_types::CertificateDer;
+use std::net::IpAddr;
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -120,13 +122,67 @@ pub fn certify_node(
     Ok(params.signed_by(&key, &issuer).map_err(generation_failed)?.pem())
 }
 
+/// Issues a node's certificate again, with these IP addresses in place of any that it has. Every release
+/// accepts them. The caller vouches for `node_certificate`, which is not verified.
+pub fn certify_addresses(
+    ca: &PemPair,
+    node_certificate: &str,
+    addresses: &[IpAddr],
+) -> Result<String, CertificateError> {
+    let (mut params, key) = params_like(node_certificate)?;
+    let addresses = addresses.iter().map(|address| SanType::IpAddress(address.to_canonical()));
+    params.subject_alt_names.extend(addresses);
+    let issuer = issuer(&ca.certificate, &ca.key)?;
+    Ok(params.signed_by(&key, &issuer).map_err(generation_failed)?.pem())
+}
+
+/// Issues the certificate of a node's gateways. It has the key, the validity and the hosts of
+/// `node_certificate`, which is not verified, and also names `hosts`.
+///
+/// Host names need this second certificate, since clients up to 0.4.0 refuse a node with several. It has no
+/// identity, so the cluster accepts it for nothing.
+pub fn certify_gateway(
+    ca: &PemPair,
+    node_certificate: &str,
+    hosts: &[CertifiedHost],
+) -> Result<String, CertificateError> {
+    let (mut params, key) = params_like(node_certificate)?;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.subject_alt_names.clear();
+    for host in hosts_of(node_certificate).iter().chain(hosts) {
+        let name = host.alternative_name().map_err(generation_failed)?;
+        if !params.subject_alt_names.contains(&name) {
+            params.subject_alt_names.push(name);
+        }
+    }
+    let issuer = issuer(&ca.certificate, &ca.key)?;
+    Ok(params.signed_by(&key, &issuer).map_err(generation_failed)?.pem())
+}
+
+/// The identity and the validity of a node's certificate, and its public key.
+fn params_like(certificate: &str) -> Result<(CertificateParams, SubjectPublicKeyInfo), CertificateError> {
+    const INPUT: &str = "node's certificate";
+    let holder = identity_of(certificate).map_err(|why| unusable(INPUT, why))?;
+    if holder.kind != Kind::Node {
+        return Err(unusable(INPUT, format!("it belongs to {} {}", holder.kind, holder.name)));
+    }
+    let chain = pem::chain(certificate.as_bytes()).unwrap_or_default();
+    let leaf = chain.first().and_then(|leaf| X509Certificate::from_der(leaf).ok());
+    let (_, leaf) = leaf.ok_or_else(|| unusable(INPUT, "not a valid X.509 certificate"))?;
+    let mut params = leaf_params(&holder.cluster, Kind::Node, &holder.name, LEAF_DAYS)?;
+    params.not_before = leaf.validity().not_before.to_datetime();
+    params.not_after = leaf.validity().not_after.to_datetime();
+    let key = SubjectPublicKeyInfo::from_der(leaf.public_key().raw).map_err(|why| unusable(INPUT, why))?;
+    Ok((params, key))
+}
+
 /// Generates a private key, in PEM.
 pub fn generate_key() -> Result<String, CertificateError> {
     Ok(portable_key().map_err(generation_failed)?.serialize_pem())
 }
 
-/// Issues a new certificate for the holder and key of `leaf`, so that its identity is unchanged. The old
-/// certificate may have expired.
+/// Issues a new certificate for the holder and key of `leaf`, so that its identity is unchanged. It keeps
+/// the IP addresses. The old certificate may have expired.
 pub fn renew(
     ca_certificate: &str,
     ca_key: &str,
@@ -152,6 +208,8 @@ pub fn renew_until(
     let key = key_pair("key to renew", &leaf.key)?;
     let mut params = leaf_params(&holder.cluster, holder.kind, &holder.name, LEAF_DAYS)?;
     params.not_after = expires.into();
+    let hosts = hosts_of(&leaf.certificate);
+    params.subject_alt_names.extend(hosts.iter().filter_map(CertifiedHost::address).map(SanType::IpAddress));
     let certificate = params.signed_by(&key, &issuer).map_err(generation_failed)?.pem();
     match identity_of(&certificate) {
         Ok(renewed) if renewed == holder => Ok(certificate),
@@ -351,6 +409,29 @@ mod tests {
         assert!(refusal(&create_ca("test").unwrap(), &old).contains("cluster prod"));
         let broken = PemPair { certificate: "nonsense".to_owned(), ..old };
         assert!(refusal(&ca, &broken).contains("no certificate in PEM format"));
+    }
+
+    #[test]
+    fn node_keeps_one_dns_name_and_only_its_gateway_has_more() {
+        let hosts = |certificate: &str| -> Vec<String> {
+            hosts_of(certificate).iter().map(ToString::to_string).collect()
+        };
+        let ca = create_ca("prod").unwrap();
+        let plain = issue(&ca.certificate, &ca.key, "prod", Kind::Node, "n1", 10).unwrap();
+        let addresses = ["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()];
+        let certificate = certify_addresses(&ca, &plain.certificate, &addresses).unwrap();
+        assert_eq!(identity_of(&certificate), identity_of(&plain.certificate));
+        let node = renew(&ca.certificate, &ca.key, &PemPair { certificate, ..plain }, 10).unwrap();
+        assert_eq!(hosts(&node), ["n1.prod", "10.0.0.1", "fd00::1"]);
+
+        let further = ["db.example.com".parse().unwrap(), "10.0.0.1".parse().unwrap()];
+        let gateway = certify_gateway(&ca, &node, &further).unwrap();
+        assert_eq!(hosts(&gateway), ["n1.prod", "10.0.0.1", "fd00::1", "db.example.com"]);
+        assert!(identity_of(&gateway).is_err());
+
+        let client = issue(&ca.certificate, &ca.key, "prod", Kind::Client, "web", 10).unwrap();
+        let error = certify_gateway(&ca, &client.certificate, &further).unwrap_err();
+        assert!(error.to_string().contains("client web"), "{error}");
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! Invariant: it opens no port and writes no file, so it can run beside the node.
 
-use crate::config::NodeConfig;
+use crate::config::{GatewayConfig, NodeConfig};
 use crate::runtime::actors::budget;
 use crate::runtime::log;
 use crate::runtime::network::{certificates, enrolment};
@@ -39,11 +39,22 @@ pub fn check(config: &NodeConfig) -> Result<Vec<String>> {
         cluster.clone_from(&credentials.identity().cluster);
     }
     if let Some(gateway) = &config.gateway {
-        let secrets = Secrets::load(gateway, &cluster)?;
-        // The node's own certificate was judged above.
-        if gateway.tls.as_ref().is_some_and(|tls| tls.cert != config.cert) {
-            secrets.check()?;
-        }
+        check_gateway(config, gateway, &cluster)?;
     }
     Ok(warnings)
+}
+
+fn check_gateway(config: &NodeConfig, gateway: &GatewayConfig, cluster: &str) -> Result<()> {
+    let issued = enrolment::of(config).filter(|files| enrolment::served_certificate(config, files).is_some());
+    let mut gateway = gateway.clone();
+    // The start writes these files.
+    if issued.as_ref().is_some_and(|files| files.lost_file().is_some() || files.is_gateway_cert_lost()) {
+        gateway.tls = None;
+    }
+    let secrets = Secrets::load(&gateway, cluster)?;
+    // The node's own certificate has been judged, and the issuer renews the gateways' with it.
+    if issued.is_none() && gateway.tls.is_some_and(|tls| tls.cert != config.cert) {
+        secrets.check()?;
+    }
+    Ok(())
 }

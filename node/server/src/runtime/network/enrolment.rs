@@ -12,7 +12,9 @@ use anser_model::backoff;
 use anser_proto::certificate::{CaFingerprint, RenewalState};
 use anser_quic::{Credentials, LogLimiter, NetworkHandle};
 use anyhow::{Context, Result};
+use std::net::IpAddr;
 use std::ops::Range;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,15 +37,38 @@ pub(crate) fn of(config: &NodeConfig) -> Option<Enrolment> {
         ca: config.ca.clone(),
         cert: config.cert.clone(),
         key: config.key.clone(),
+        address: own_address(config),
         clock_offset_s: 0,
     })
+}
+
+/// The address that the node listens on, or else the one that it advertises.
+fn own_address(config: &NodeConfig) -> Option<IpAddr> {
+    let listener = Some(config.quic).filter(|quic| !quic.ip().is_unspecified());
+    listener.or(config.advertise.address()).map(|address| address.ip().to_canonical())
+}
+
+/// The certificate that the gateways serve, if it comes from the issuer.
+pub(crate) fn served_certificate(config: &NodeConfig, enrolment: &Enrolment) -> Option<PathBuf> {
+    let served = &config.gateway.as_ref()?.tls.as_ref()?.cert;
+    (*served == enrolment.cert || *served == enrolment.gateway_cert()).then(|| served.clone())
+}
+
+/// The node's address, if its gateways serve a certificate of the issuer that does not name it.
+async fn unnamed_address(config: &NodeConfig, enrolment: &Enrolment) -> Option<IpAddr> {
+    enrolment.address_missing_from(served_certificate(config, enrolment)?).await
 }
 
 /// Obtains a certificate if the node has a token and lacks one. It waits for an issuer that does not answer,
 /// and tells `report` why.
 pub(crate) async fn obtain_certificate(config: &NodeConfig, report: fn(&str)) -> Result<()> {
     let Some(enrolment) = of(config) else { return Ok(()) };
-    let Some(lost) = enrolment.lost_file() else { return Ok(()) };
+    let Some(lost) = enrolment.lost_file() else {
+        if served_certificate(config, &enrolment) == Some(enrolment.gateway_cert()) {
+            enrolment.restore_gateway_cert().await?;
+        }
+        return Ok(());
+    };
     if enrolment.has_certificate() {
         tracing::warn!("{} is missing or damaged; asking the issuer for a replacement", lost.display());
     }
@@ -86,6 +111,8 @@ pub(crate) async fn keep_renewed(config: NodeConfig, switchboard: Arc<Switchboar
     let mut tried_ca = None;
     // A node that stopped during a rotation may still trust a CA that has been retired since.
     let mut may_trust_retired_ca = summarize(&network.credentials()).trusted.len() > 1;
+    // The certificate may be from an older release, or from before a change of the machine's address.
+    let mut lacks_address = unnamed_address(&config, &enrolment).await.is_some();
     while switchboard.peers().facts().directory != Some(DirectoryTrust::Removed) {
         let is_requested = renewals.take_request();
         let current = network.credentials();
@@ -95,7 +122,8 @@ pub(crate) async fn keep_renewed(config: NodeConfig, switchboard: Arc<Switchboar
             token_ca.is_some() && token_ca != tried_ca && token_ca != summarize(&current).signed_by;
         let cluster_s = (switchboard.clock().wall_ms() / 1000).cast_signed();
         enrolment.clock_offset_s = cluster_s.saturating_sub(now_s());
-        let is_outdated = has_new_ca || may_trust_retired_ca || needs_renewal(&current, cluster_s);
+        let is_outdated =
+            has_new_ca || may_trust_retired_ca || lacks_address || needs_renewal(&current, cluster_s);
         if is_requested || is_outdated || failures > 0 {
             match renew(&enrolment, &switchboard, network, has_new_ca).await {
                 Ok(()) => {
@@ -104,6 +132,13 @@ pub(crate) async fn keep_renewed(config: NodeConfig, switchboard: Arc<Switchboar
                     failures = 0;
                     tried_ca = token_ca;
                     may_trust_retired_ca = false;
+                    lacks_address = false;
+                    if let Some(address) = unnamed_address(&config, &enrolment).await {
+                        tracing::warn!(
+                            "the gateways' certificate does not name {address}, so clients cannot verify them \
+                             at that address; see deploy/docs/certificates.md#addresses-and-host-names"
+                        );
+                    }
                     failing.set(0.0);
                     renewals.finish(RenewalState::Renewed);
                 }
