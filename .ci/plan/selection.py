@@ -99,6 +99,9 @@ def impact_of(path: str, workspace: Workspace) -> Impact | None:
     if path.endswith(".md"):
         # Pages contain doctests, and `anser-resp` checks the tables of commands.
         checks = frozenset({"manual", "rustdoc"})
+        if path == "deploy/README.md":
+            # A test of the clients runs its quick start.
+            checks |= {"clients"}
         return Impact(checks, test_binaries=(TIDY_TESTS, "anser-resp/anser_resp"))
     if path.endswith((".py", "pyproject.toml", "requirements.txt")):
         # The scripts import each other across directories.

@@ -5,6 +5,12 @@ source /tests/checks.sh
 prints systemd-nspawn systemd-detect-virt --container
 cd "$(mktemp -d)"
 
+# The package is installed already.
+mkdir bin
+ln -s /bin/true bin/apt
+ln -s /bin/true bin/scp
+PATH=$PWD/bin:$PATH
+
 # 10.0.0.1 is this machine, with the package's unit. The other nodes get its options, and an address and directory of their own.
 ssh() {
     local host=${1#root@} options
@@ -22,7 +28,8 @@ step "the quick start gives three nodes, the first of them under the package's u
 systemctl stop anser peer2 peer3
 rm -r /var/lib/anser/data
 for i in 4 10; do ip address add "10.0.0.$i/32" dev lo; done
-awk '/^## /{ is_section = /Quick start/ } /^ *```/{ is_code = /sh$/; next } is_section && is_code' \
+# tests/clients/quick_start.py runs the section with the Python program.
+awk '/^##/{ is_section = /Start the cluster|Add machines/ } /^ *```/{ is_code = /sh$/; next } is_section && is_code' \
     /usr/share/doc/anser/deploy/README.md > steps.sh
 # shellcheck source=/dev/null
 source steps.sh
