@@ -14,8 +14,9 @@ import app_sidekiq
 import harness
 
 SYNC_DELAYS_MS = [1000, 2500]
+PROGRESS_DELAY_MS_MAX = 1000
 JOBS_PER_DELAY = 3
-DELAYED_S = 200
+DELAYED_S = 400
 # The timeout is that of the manual.
 SETTINGS = """
 Sidekiq.configure_server { |config| config.redis = {network_timeout: 180} }
@@ -40,7 +41,8 @@ def check():
             jobs = range(first, first + JOBS_PER_DELAY)
             app_sidekiq.ruby(f"push({jobs.start}...{jobs.stop}, 'at' => Time.now.to_f + 3)")
             delay_syncs(delay_ms)
-            with contextlib.suppress(TimeoutError):
+            tolerated = [TimeoutError] if delay_ms > PROGRESS_DELAY_MS_MAX else []
+            with contextlib.suppress(*tolerated):
                 harness.wait_for(
                     "the jobs are complete",
                     lambda jobs=jobs: len(set(harness.completed())) == jobs.stop,

@@ -25,7 +25,6 @@ mod outages;
 mod outcome;
 mod pop;
 mod precedence;
-mod removals;
 mod retry_codes;
 mod sentinel_listener;
 mod session;

@@ -1,10 +1,11 @@
 //! Repeats the writes that an outage has made fail, where an error would do more harm than a delay.
 //!
 //! Invariant (I-425): a write outwaits an outage only within a raised `max_wait`, or if it follows a
-//! [removal](super::removals). It is repeated only after a failure without effect, and only while its client
-//! is connected.
+//! [removal](super::session::removals). It is repeated only after a failure without effect, and only while
+//! its client is connected.
 
 use super::session::Session;
+use super::session::removals::Sequel;
 use crate::cause::Cause;
 use crate::config::WAIT_MAX_DEFAULT;
 use crate::store::{DELAY_WAIT_MAX, StoreError};
@@ -13,15 +14,6 @@ use tokio::time::{Instant, sleep};
 
 /// The pause before a further attempt.
 const PAUSE: Duration = Duration::from_millis(250);
-
-/// What a write's commands allow.
-#[derive(Clone, Copy)]
-pub(super) struct WriteTraits {
-    /// See [`may_run_late`](crate::store::may_run_late).
-    pub may_run_late: bool,
-    /// See [`Session::queues_due_job`].
-    pub queues_due_job: bool,
-}
 
 /// The waits of one write for the end of an outage.
 pub(super) struct OutageWait<'a> {
@@ -40,16 +32,19 @@ impl<'a> OutageWait<'a> {
     pub(super) async fn outwait(
         &mut self,
         cause: Cause,
-        write: WriteTraits,
+        sequel: Sequel,
         start_by: Instant,
     ) -> Option<Instant> {
         let session = self.session;
         if !session.is_linearizable() {
             return None;
         }
-        if let Some(ends_at) = self.end_after_removal(cause, write, start_by) {
+        if let Some(ends_at) = self.end_after_removal(cause, sequel, start_by) {
             self.pause(ends_at).await?;
-            session.waits.restart();
+            // Any other client may have given up on the commands behind this write (I-403).
+            if session.is_known_waiting() {
+                session.waits.restart();
+            }
             return Some(session.waits.start_by(Instant::now()));
         }
         // An operator who has raised `max_wait` prefers waiting to errors.
@@ -63,33 +58,32 @@ impl<'a> OutageWait<'a> {
     /// Replaces the failed `result` of a write with that of further attempts.
     pub(super) async fn repeat<T>(
         mut self,
-        write: WriteTraits,
+        sequel: Sequel,
         start_by: Instant,
         mut result: Result<T, StoreError>,
         mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         while let Err(error) = &result
-            && let Some(start_by) = self.outwait(error.cause(), write, start_by).await
+            && let Some(start_by) = self.outwait(error.cause(), sequel, start_by).await
         {
             result = attempt(start_by).await;
         }
         result
     }
 
-    fn end_after_removal(&mut self, cause: Cause, write: WriteTraits, start_by: Instant) -> Option<Instant> {
+    fn end_after_removal(&mut self, cause: Cause, sequel: Sequel, start_by: Instant) -> Option<Instant> {
         let session = self.session;
         let may_end = match cause {
             Cause::TooFewReplicas | Cause::TimedOut | Cause::NotServing => true,
             // Replicas that have just returned are busy. An overloaded node must still shed load.
             Cause::Overloaded => !session.store().has_admission_queue(),
-            Cause::DiskFull => write.queues_due_job,
+            Cause::DiskFull => sequel == Sequel::DueJobPush,
             _ => false,
         };
-        // The library of a client that Sentinel sends elsewhere repeats the write there.
-        if !may_end || !session.is_awaiting(write.may_run_late) || session.must_move(true) {
+        if !may_end {
             return None;
         }
-        if self.ends_at.is_none() && session.follows_removal(start_by) {
+        if self.ends_at.is_none() && session.follows_removal(sequel, start_by) {
             self.ends_at = Some(start_by.max(Instant::now() + DELAY_WAIT_MAX));
             session.removals.waiting_writes.update(|count| count + 1);
         }

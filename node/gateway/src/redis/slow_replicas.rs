@@ -54,7 +54,8 @@ impl SlowReplicaWait {
 
 impl Session {
     fn outwaits_slow_replicas(&self, may_run_late: bool) -> bool {
-        self.is_awaiting(may_run_late) && self.is_linearizable() && self.store().is_slow_without_overload()
+        let is_awaited = if may_run_late { self.is_known_connected() } else { self.is_known_waiting() };
+        is_awaited && self.is_linearizable() && self.store().is_slow_without_overload()
     }
 
     /// Keeps the commands behind a success from failing because slow replicas have made it take `time`.

@@ -21,12 +21,6 @@ impl Session {
         self.is_known_connected() && !self.may_give_up_silently()
     }
 
-    /// Whether the client counts as waiting for commands, which may all [run late](crate::store::may_run_late)
-    /// or not.
-    pub(crate) fn is_awaiting(&self, may_run_late: bool) -> bool {
-        if may_run_late { self.is_known_connected() } else { self.is_known_waiting() }
-    }
-
     pub(crate) fn presence(&self) -> ClientPresence {
         if !self.is_known_connected() {
             ClientPresence::Unknown

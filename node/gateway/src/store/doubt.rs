@@ -75,10 +75,12 @@ impl Doubt {
     ) -> (Delay, Duration) {
         let is_awaited = delivery.is_awaited(driver) && !store.is_removed();
         let error = driver.error();
+        let mut is_slow = false;
         let delay = match &expiry.request {
             ClientRequest::Execute(execute) if delivery.keyspace.is_linearizable => {
                 // The timeout of an awaited write also shows that writes are slow.
-                if self.is_slow(store, delivery, execute, error, &expiry).await && !is_awaited {
+                is_slow = self.is_slow(store, delivery, execute, error, &expiry).await;
+                if is_slow && !(is_awaited && error.maybe_applied) {
                     Delay::SlowReplicas
                 } else if is_awaited || self.is_interrupted(store, delivery, execute, error, &expiry).await {
                     Delay::Interruption
@@ -90,7 +92,7 @@ impl Doubt {
         };
         self.has_met_slowness |= delay == Delay::SlowReplicas;
         // Only these get more than the usual time, since a write can outlast its client by as much.
-        let needs_more = expiry.has_timed_out && (delay == Delay::SlowReplicas || driver.awaits_kept_reply());
+        let needs_more = expiry.has_timed_out && (is_slow || driver.awaits_kept_reply());
         self.asking_time =
             if needs_more { slow_attempt_time(self.asking_time, self.timeout) } else { self.timeout };
         let usual_time = self.persistence_time.saturating_sub(expiry.elapsed).min(self.timeout);

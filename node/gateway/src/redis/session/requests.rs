@@ -1,9 +1,9 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
+use super::removals::{Sequel, takes_job};
 use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
-use crate::redis::removals::takes_job;
 use crate::store::{
     BatchTime, ClientPresence, Executed, FirstAttempt, KeyCommands, Keyspace, Persistence, ReplySlot,
     SLOW_WRITE_MIN, StoreError,
@@ -29,7 +29,7 @@ struct AllowedRequest {
     is_bulk: bool,
     /// Whether it is linearizable, and [takes a job](takes_job).
     takes_job: bool,
-    queues_due_job: bool,
+    sequel: Sequel,
 }
 
 /// A request that was [sent at once](Session::send_at_once).
@@ -63,7 +63,7 @@ impl Session {
         let AllowedRequest { caller, keyspace, .. } = &request;
         let has_client = || !self.parted.is_cancelled();
         let presence = || self.presence();
-        let persistence = self.complete(persistence, &request, &commands, &has_client, &presence);
+        let persistence = self.complete(persistence, &request, &has_client, &presence);
         let result =
             self.store().execute_persistently(caller, keyspace, key, commands, start_by, persistence).await;
         self.record_result(&request, result, Instant::now())
@@ -126,7 +126,7 @@ impl Session {
             Some(is_awaited) => Persistence::patient(request.start_by, is_awaited),
             None => Persistence::after(request.start_by),
         };
-        let persistence = self.complete(persistence, &request, commands, &has_client, &presence);
+        let persistence = self.complete(persistence, &request, &has_client, &presence);
         let result = self.store().resume(request.of(key, commands), first, failure, persistence).await;
         self.record_result(&request, result, Instant::now())
     }
@@ -136,17 +136,15 @@ impl Session {
         &self,
         persistence: Persistence<'a>,
         request: &AllowedRequest,
-        commands: &[Command],
         has_client: &'a dyn Fn() -> bool,
         presence: &'a dyn Fn() -> ClientPresence,
     ) -> Persistence<'a> {
-        let is_linearizable_write = request.is_write && request.keyspace.is_linearizable;
         Persistence {
             has_client: persistence.has_client.or(Some(has_client)),
             presence: Some(presence),
             is_patient: persistence.is_patient
-                || (is_linearizable_write && self.is_patient_after_removal(commands, request.start_by)),
-            is_move: request.queues_due_job,
+                || (self.follows_removal(request.sequel, request.start_by) && self.is_known_connected()),
+            is_move: request.sequel == Sequel::DueJobPush,
             ..persistence
         }
     }
@@ -171,7 +169,7 @@ impl Session {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
         let takes_job = is_write && keyspace.is_linearizable && commands.iter().any(takes_job);
-        let queues_due_job = self.queues_due_job(commands);
+        let sequel = if keyspace.is_linearizable { self.sequel_of(commands) } else { Sequel::Nothing };
         Ok(AllowedRequest {
             caller,
             keyspace,
@@ -181,7 +179,7 @@ impl Session {
             is_write,
             is_bulk,
             takes_job,
-            queues_due_job,
+            sequel,
         })
     }
 
@@ -208,7 +206,8 @@ impl Session {
                 if request.is_bulk {
                     // The commands behind it have waited for backpressure, which is no failure.
                     self.waits.restart();
-                } else {
+                } else if self.removals.waiting_writes.get() == 0 || self.is_known_waiting() {
+                    // After an outage, any other client may have given up on those commands (I-403).
                     self.waits.record_success_at(now, request.started, request.bytes);
                     if now >= request.started + SLOW_WRITE_MIN {
                         self.record_slow_success(request, now - request.started);
@@ -217,7 +216,7 @@ impl Session {
                 if request.takes_job {
                     self.record_taking(request.keyspace.id, &executed.replies);
                 }
-                if request.queues_due_job {
+                if request.sequel == Sequel::DueJobPush {
                     self.record_queued_job();
                 }
                 request.is_write.then_some(executed.durable)

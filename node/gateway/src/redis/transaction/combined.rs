@@ -16,9 +16,8 @@ use crate::cause::Cause;
 use crate::redis::batches::{BatchMessage, LOCK_WAIT, Submission};
 use crate::redis::commit_hold::CommitHold;
 use crate::redis::long_locks::LongLockWait;
-use crate::redis::outages::WriteTraits;
 use crate::redis::outcome;
-use crate::redis::removals::Removal;
+use crate::redis::session::removals::Removal;
 use crate::redis::session::{protected_keys, unexpected_reply};
 use crate::redis::slow_replicas::SlowReplicaWait;
 use crate::store::{KeyClaim, StoreError, WriteSet};
@@ -164,27 +163,8 @@ async fn submit(
         return Err(StoreError::WaitedTooLong.into());
     }
     check_submission(plan, purpose)?;
-    let deadline = start_by + plan.lock_wait;
-    let submission = Submission {
-        caller: session.caller()?,
-        ending: session.ending.clone(),
-        parted: plan.give_up().clone(),
-        is_move: purpose == Purpose::Move || moves_element(plan),
-        is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
-        is_final: plan.is_final,
-        give_way: plan.may_give_way.then(|| session.give_way_signal()).flatten(),
-        hold: plan.hold.cloned(),
-        keyspace: session.keyspace()?,
-        limits: session.service.limits.workspace,
-        shared_run_max: session.service.limits.shared_run_max,
-        keys: plan.declared_keys(),
-        source: source(plan),
-        written_keys: certain_writes(plan),
-        only_reads: plan.items.iter().all(only_reads),
-        began: priority(plan),
-        deadline,
-        is_brief: plan.items.len() <= BRIEF_ITEMS_MAX && plan.items.iter().all(is_simple),
-    };
+    let submission = submission(plan, purpose, start_by)?;
+    let deadline = submission.deadline;
     // Without a rehearsal, no message precedes the first lock. Only the batch can tell whether that is late
     // because of contention or because of a fault.
     let heard_by = if submission.written_keys.is_empty() { deadline } else { deadline + DIAGNOSIS_WAIT };
@@ -232,6 +212,30 @@ async fn submit(
         }
         message = inbox.recv().await;
     }
+}
+
+fn submission(plan: &Plan<'_>, purpose: Purpose, start_by: Instant) -> Result<Submission, StoreError> {
+    let session = plan.session;
+    Ok(Submission {
+        caller: session.caller()?,
+        ending: session.ending.clone(),
+        parted: plan.give_up().clone(),
+        is_move: purpose == Purpose::Move || moves_element(plan),
+        is_repeated: plan.overdue_since.is_some() || start_by > plan.start_by,
+        is_final: plan.is_final,
+        give_way: plan.may_give_way.then(|| session.give_way_signal()).flatten(),
+        hold: plan.hold.cloned(),
+        keyspace: session.keyspace()?,
+        limits: session.service.limits.workspace,
+        shared_run_max: session.service.limits.shared_run_max,
+        keys: plan.declared_keys(),
+        source: source(plan),
+        written_keys: certain_writes(plan),
+        only_reads: plan.items.iter().all(only_reads),
+        began: priority(plan),
+        deadline: start_by + plan.lock_wait,
+        is_brief: plan.items.len() <= BRIEF_ITEMS_MAX && plan.items.iter().all(is_simple),
+    })
 }
 
 fn removal_in(evaluated: &Evaluated) -> Removal {
@@ -287,11 +291,6 @@ fn may_run_late(plan: &Plan<'_>) -> bool {
             .is_some_and(|mut all| all.all(|(_, command)| crate::store::may_run_late(command)))
     };
     source(plan).is_some() || plan.items.iter().all(|item| !item.may_write() || only_adds_or_consumes(item))
-}
-
-/// What a plan allows during an outage.
-pub(super) fn write_traits(plan: &Plan<'_>) -> WriteTraits {
-    WriteTraits { may_run_late: may_run_late(plan), queues_due_job: false }
 }
 
 /// The list from which a plan moves an item, if that is all it does.

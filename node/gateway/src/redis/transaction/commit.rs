@@ -11,8 +11,9 @@ use super::failure::Failure;
 use super::plan::{Item, Plan, Verdict};
 use super::revision::Obstacle;
 use super::{combined, request, revision};
-use crate::redis::outages::{OutageWait, WriteTraits};
+use crate::redis::outages::OutageWait;
 use crate::redis::session::pubsub::Outgoing;
+use crate::redis::session::removals::Sequel;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{StoreError, WriteKind};
 use anser_evaluator::KeyStep;
@@ -111,8 +112,8 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     if result.is_err() {
         result = Box::pin(session.repeat_after_stall(result, attempt)).await;
         if may_write {
-            let traits = WriteTraits { may_run_late: false, queues_due_job: false };
-            result = Box::pin(OutageWait::new(session).repeat(traits, start_by, result, attempt)).await;
+            result =
+                Box::pin(OutageWait::new(session).repeat(Sequel::Nothing, start_by, result, attempt)).await;
         }
     }
     let result = match result {

@@ -13,13 +13,14 @@ use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::Obstacle;
 use super::write_order::WriteOrder;
-use super::{combined, commit, patience};
+use super::{commit, patience};
 use crate::cause::Cause;
 use crate::redis::keyspace;
 use crate::redis::long_locks::LongLockWait;
 use crate::redis::outages::OutageWait;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::Session;
+use crate::redis::session::removals::Sequel;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
 use anser_model::ring::Permission;
@@ -85,8 +86,9 @@ impl Block<'_> {
             let may_wait =
                 is_one_request || matches!(choice, CommitChoice::OnePlan | CommitChoice::Transaction);
             if may_wait && is_temporary {
-                let traits = combined::write_traits(&self.plan());
-                if Box::pin(outage_wait.outwait(Cause::TimedOut, traits, self.start_by())).await.is_some() {
+                let sequel =
+                    if self.items.iter().any(Item::may_write) { Sequel::Block } else { Sequel::Nothing };
+                if Box::pin(outage_wait.outwait(Cause::TimedOut, sequel, self.start_by())).await.is_some() {
                     continue;
                 }
             }

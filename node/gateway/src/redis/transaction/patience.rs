@@ -3,13 +3,14 @@
 //! Invariant: a transaction is repeated only after an attempt without effect, and while its client waits.
 
 use super::choice::Outline;
+use super::commit;
 use super::failure::Failure;
 use super::pace::Deadline;
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
-use super::{combined, commit};
 use crate::config::Multi;
 use crate::redis::outages::OutageWait;
 use crate::redis::session::Session;
+use crate::redis::session::removals::Sequel;
 use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
@@ -82,6 +83,9 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     let is_in_time = Instant::now() < plan.start_by;
     let first_start_by = plan.start_by;
     let mut outage_wait = OutageWait::new(plan.session);
+    // A transaction of a series cannot start again once it has lost its locks.
+    let may_store_job = plan.hold.is_none() && plan.items.iter().any(Item::may_write);
+    let sequel = if may_store_job { Sequel::Block } else { Sequel::Nothing };
     loop {
         let result = commit::across_keys(plan).await;
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
@@ -92,11 +96,7 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
             sleep(CONTENTION_PAUSE).await;
         } else {
             let Err(Failure::Store(error)) = &result else { return result };
-            if outage_wait
-                .outwait(error.cause(), combined::write_traits(plan), first_start_by)
-                .await
-                .is_none()
-            {
+            if outage_wait.outwait(error.cause(), sequel, first_start_by).await.is_none() {
                 return result;
             }
         }

@@ -6,9 +6,9 @@
 use super::{Finished, Pipeline};
 use crate::redis::connection::long_write::LongWrite;
 use crate::redis::connection::work::Origin;
-use crate::redis::outages::{OutageWait, WriteTraits};
+use crate::redis::outages::OutageWait;
 use crate::redis::session::{SentRequest, Session};
-use crate::store::{BatchTime, ReplyInbox, StoreError, may_run_late};
+use crate::store::{BatchTime, ReplyInbox, StoreError};
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
 use anser_proto::drivers::retry::Attempt;
@@ -42,11 +42,8 @@ impl CommandGroup {
             result = Box::pin(session.repeat_after_delay(suspects, result, attempt)).await;
             if let Some(write) = self.origins.iter().find(|origin| origin.is_write) {
                 let start_by = session.waits.start_by(write.arrival);
-                let traits = WriteTraits {
-                    may_run_late: self.commands.iter().all(may_run_late),
-                    queues_due_job: session.queues_due_job(&self.commands),
-                };
-                result = Box::pin(OutageWait::new(session).repeat(traits, start_by, result, attempt)).await;
+                let sequel = session.sequel_of(&self.commands);
+                result = Box::pin(OutageWait::new(session).repeat(sequel, start_by, result, attempt)).await;
             }
         }
         Finished::Request { group: self, result }

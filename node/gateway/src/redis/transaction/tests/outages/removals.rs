@@ -60,7 +60,8 @@ fn other_writes_fail_at_the_usual_time() {
         ("nothing was removed", "LPOP empty", 0, "LPUSH queue a"),
         ("the removal is old", "LPOP jobs", 3, "LPUSH queue a"),
         ("the job was moved", "LMOVE jobs active LEFT LEFT", 0, "LPUSH queue a"),
-        ("the client may give up in silence", "LPOP jobs", 0, "SET key value"),
+        ("a resent write would take effect twice", "LPOP jobs", 0, "INCR count"),
+        ("a late pop could lose its job", "LPOP jobs", 0, "LPOP jobs"),
     ];
     for (case, removal, pause_s, write) in cases {
         run(async |worker, _, outage| {
@@ -85,4 +86,41 @@ fn push_whose_client_has_left_is_not_repeated() {
         sleep(Duration::from_secs(30)).await;
         assert_eq!(other.run("LLEN queue").await, Frame::Integer(0));
     });
+}
+
+#[test]
+fn plain_write_of_another_connection_fails_at_the_usual_time() {
+    run(async |worker, other, outage| {
+        other.run(HANDSHAKE).await;
+        worker.run("LPOP jobs").await;
+        outage.begin(Onset::LostReply, 20);
+        assert!(is_error(&other.run("LPUSH queue a").await, "UNKNOWN"));
+    });
+}
+
+#[test]
+fn write_behind_a_waiting_push_does_not_run_late_if_its_client_may_give_up_in_silence() {
+    run(async |poller, other, outage| {
+        poller.run("LPOP jobs").await;
+        outage.begin(Onset::Refusal, 20);
+        send(poller, "LPUSH queue a\r\n").await;
+        sleep(Duration::from_secs(1)).await;
+        send(poller, "DEL queue\r\n").await;
+        assert_eq!(poller.read().await, Frame::Integer(1));
+        assert!(poller.read().await.is_error());
+        assert_eq!(other.run("LLEN queue").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn push_after_a_removal_gets_longer_attempts_from_slow_replicas() {
+    for (round_s, delay_s) in [(5, 0), (0, 6)] {
+        run(async |poller, _, _| {
+            poller.run("LPOP jobs").await;
+            poller.fake.are_replicas_up.set(true);
+            poller.fake.round_time.set(Duration::from_secs(round_s));
+            poller.fake.delay.set(Duration::from_secs(delay_s));
+            assert_eq!(poller.run("LPUSH queue a").await, Frame::Integer(1));
+        });
+    }
 }

@@ -1,13 +1,14 @@
 //! Remembers the clients that have just removed a job from a linearizable keyspace.
 //!
 //! Such a client may hold the job's only copy, and store it with its next write. Celery records a job that it
-//! has popped, and Sidekiq's poller pushes a due one. Both drop the job if that write fails. Clients are told
-//! apart by their addresses, since Celery writes on another connection.
+//! has popped, and Sidekiq's poller pushes a due one. Both drop the job if that write fails.
+//!
+//! Deliberately absent: a wait for any other write. A library that times out sends it again, so it could
+//! take effect twice.
 
-use super::session::Session;
-use crate::store::{WriteKind, may_run_late};
+use super::Session;
+use crate::store::WriteKind;
 use anser_model::KeyspaceId;
-use anser_model::state::register::hands_over_data;
 use anser_model::types::operation::{Command, Reply, SortedSetCommand};
 use std::cell::Cell;
 use std::hash::{BuildHasher, RandomState};
@@ -33,15 +34,31 @@ pub(crate) struct RecentRemovals {
 /// The removals of one connection.
 #[derive(Default)]
 pub(crate) struct SessionRemovals {
+    /// The time until which a write follows its last removal.
+    until: Cell<Option<Instant>>,
     /// Whether a script has taken members from a sorted set, and no push has succeeded since.
     holds_due_job: Cell<bool>,
     /// The number of its writes that outwait an outage after a removal.
-    pub(super) waiting_writes: Cell<usize>,
+    pub(crate) waiting_writes: Cell<usize>,
+}
+
+/// How a write may store a job that its client has just removed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sequel {
+    Nothing,
+    /// It adds elements, and follows only the removals of its own connection.
+    Addition,
+    /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
+    /// full disks have room.
+    DueJobPush,
+    /// It follows the removals of every connection from its address, since Celery pops on another. It may
+    /// replace data, so its client must be known to wait.
+    Block,
 }
 
 /// What a script or a block has removed without storing anything.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Removal {
+pub(crate) enum Removal {
     Nothing,
     Job,
     /// Only members of sorted sets.
@@ -64,7 +81,7 @@ impl RecentRemovals {
 }
 
 impl Removal {
-    pub(super) fn of<'a>(writes: impl Iterator<Item = &'a Command>) -> Removal {
+    pub(crate) fn of<'a>(writes: impl Iterator<Item = &'a Command>) -> Removal {
         let mut removal = Removal::Nothing;
         for write in writes {
             if write.stores_data() {
@@ -93,7 +110,7 @@ impl Session {
     }
 
     /// Records the commit of a script or a block.
-    pub(super) fn record_removal(&self, removal: Removal) {
+    pub(crate) fn record_removal(&self, removal: Removal) {
         if removal != Removal::Nothing
             && let Ok(keyspace) = self.keyspace()
         {
@@ -103,40 +120,52 @@ impl Session {
     }
 
     fn remember_removal(&self, keyspace: KeyspaceId) {
+        let until = Instant::now() + MEMORY;
+        self.removals.until.set(Some(until));
         let recent = &self.service.removals;
         if let Some(slot) = recent.slot(self.client.address.ip(), keyspace) {
-            slot.fetch_max(recent.ms_at(Instant::now() + MEMORY), Relaxed);
+            slot.fetch_max(recent.ms_at(until), Relaxed);
+        }
+    }
+
+    /// Classifies the commands of a plain request.
+    pub(crate) fn sequel_of(&self, commands: &[Command]) -> Sequel {
+        let is_push = |command: &Command| matches!(WriteKind::of(command), WriteKind::ListPush(_));
+        let is_addition = |command: &Command| {
+            is_push(command)
+                || matches!(WriteKind::of(command), WriteKind::SetAddition | WriteKind::StreamAddition)
+                || matches!(command, Command::SortedSet(SortedSetCommand::Add { .. }))
+        };
+        if self.removals.until.get().is_none() || !commands.iter().all(is_addition) {
+            Sequel::Nothing
+        } else if self.removals.holds_due_job.get() && commands.iter().all(is_push) {
+            Sequel::DueJobPush
+        } else {
+            Sequel::Addition
         }
     }
 
     /// Whether a write whose usual latest start is `start_by` has followed a removal by its client.
-    pub(super) fn follows_removal(&self, start_by: Instant) -> bool {
-        let Ok(keyspace) = self.keyspace() else { return false };
-        let recent = &self.service.removals;
-        // The further time of a large block is no part of its wait.
-        let arrival_ms =
-            recent.ms_at(start_by).saturating_sub(self.store().config().wait_max.as_millis() as u64);
-        let arrival_ms = arrival_ms.min(recent.ms_at(Instant::now()));
-        let slot = recent.slot(self.client.address.ip(), keyspace.id);
-        slot.is_some_and(|slot| arrival_ms < slot.load(Relaxed))
+    pub(crate) fn follows_removal(&self, sequel: Sequel, start_by: Instant) -> bool {
+        let wait_max = self.store().config().wait_max;
+        match sequel {
+            Sequel::Nothing => false,
+            // A write that waits has postponed the `start_by` of the others in its pipeline.
+            Sequel::Addition | Sequel::DueJobPush => {
+                self.removals.waiting_writes.get() > 0
+                    || self.removals.until.get().is_some_and(|until| start_by < until + wait_max)
+            }
+            Sequel::Block => {
+                let Ok(keyspace) = self.keyspace() else { return false };
+                let recent = &self.service.removals;
+                let arrival_ms = recent.ms_at(start_by).saturating_sub(wait_max.as_millis() as u64);
+                let slot = recent.slot(self.client.address.ip(), keyspace.id);
+                self.is_known_waiting() && slot.is_some_and(|slot| arrival_ms < slot.load(Relaxed))
+            }
+        }
     }
 
-    /// Whether a linearizable write in doubt is asked for as long as its client waits, since it follows a
-    /// removal.
-    pub(super) fn is_patient_after_removal(&self, commands: &[Command], start_by: Instant) -> bool {
-        (self.removals.waiting_writes.get() > 0 || self.follows_removal(start_by))
-            && !hands_over_data(commands)
-            && self.is_awaiting(commands.iter().all(may_run_late))
-    }
-
-    /// Whether commands push the job that a script of this connection has just taken from a sorted set. The
-    /// two are a move, for which nearly full disks have room.
-    pub(super) fn queues_due_job(&self, commands: &[Command]) -> bool {
-        self.removals.holds_due_job.get()
-            && commands.iter().all(|command| matches!(WriteKind::of(command), WriteKind::ListPush(_)))
-    }
-
-    /// Records the success of commands that have [queued a due job](Session::queues_due_job).
+    /// Records the success of a [`Sequel::DueJobPush`].
     pub(super) fn record_queued_job(&self) {
         self.removals.holds_due_job.set(false);
     }
