@@ -1,6 +1,8 @@
 //! A pop whose client and node stay healthy gets its job, whatever happens to the other nodes.
 
 use super::{Gateways, LINEARIZABLE, Reply};
+use anser_client::codec::Text;
+use anser_client::linearizable::Transaction;
 use anser_testkit::{SOON, Setup, TestNode, wait_for};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -81,7 +83,7 @@ fn redis_workers_get_their_large_jobs_after_an_outage_of_the_majority() {
 
 #[test]
 #[ignore = "runs alone"]
-fn sdk_workers_get_their_large_jobs_within_their_timeout() {
+fn sdk_workers_get_their_large_jobs_after_the_default_timeout() {
     let (gateways, jobs) = start();
     let taken = Mutex::new(Vec::new());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
@@ -89,7 +91,7 @@ fn sdk_workers_get_their_large_jobs_within_their_timeout() {
     let work = async |queue: usize| {
         let list = keys.list(format!("queue{queue}"));
         loop {
-            match list.pop_front().timeout(4 * SOON).await {
+            match list.pop_front().await {
                 Ok(Some(job)) => taken.lock().unwrap().push(String::from_utf8(job.to_vec()).unwrap()),
                 Ok(None) => break,
                 Err(error) => {
@@ -97,6 +99,44 @@ fn sdk_workers_get_their_large_jobs_within_their_timeout() {
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
+        }
+    };
+    thread::scope(|scope| {
+        scope.spawn(|| interrupt(&gateways, &taken));
+        let workers = futures_util::future::join_all((0..QUEUES).map(work));
+        runtime.block_on(async { tokio::time::timeout(8 * SOON, workers).await }).unwrap();
+    });
+    assert_taken_once(taken, &jobs);
+}
+
+#[test]
+#[ignore = "runs alone"]
+fn sdk_transactions_that_take_jobs_learn_their_verdicts_after_an_outage() {
+    let (gateways, _) = start();
+    let taken = Mutex::new(Vec::new());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let keys = runtime.block_on(gateways.cluster.client()).keyspace("db2").text();
+    let names = |queue: usize| (0..JOBS_PER_QUEUE).map(move |number| format!("{queue}/{number}"));
+    let jobs: BTreeSet<String> = (0..QUEUES).flat_map(names).collect();
+    for name in &jobs {
+        runtime.block_on(keys.put(name, name).send()).unwrap();
+    }
+    let work = async |queue: usize| {
+        for name in names(queue) {
+            let name = &name;
+            let take = |transaction: Transaction<Text>| async move {
+                let job = transaction.get(name).await?;
+                transaction.delete(name).await?;
+                Ok(job)
+            };
+            let job = loop {
+                match keys.transaction(take).await {
+                    Ok(job) => break job,
+                    Err(error) => assert!(!error.is_unknown(), "{error}"),
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            };
+            taken.lock().unwrap().extend(job);
         }
     };
     thread::scope(|scope| {

@@ -2,7 +2,6 @@
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Result};
-use crate::options::TIMEOUT_DEFAULT;
 use crate::profile::{self, HostProfile, Profile, parse_local_dc};
 use crate::transport::settings::{ClientSettings, Tls};
 use anser_quic::{HostPort, RoutingOptions};
@@ -125,8 +124,8 @@ impl ClientBuilder {
     }
 
     /// Sets the default timeout of calls through a [`KeyspaceHandle`](crate::KeyspaceHandle), in place of
-    /// [`TIMEOUT_DEFAULT`]. Connecting may take this time or two seconds, whichever is longer. A slow path
-    /// can extend a shorter time to six seconds.
+    /// [`TIMEOUT_DEFAULT`](crate::TIMEOUT_DEFAULT). Connecting may take this time or two seconds, whichever
+    /// is longer. A slow path can extend a shorter time to six seconds.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -172,7 +171,7 @@ impl ClientBuilder {
         };
         let no_tls = || config(&"no credentials are set; call `tls_files`, `tls_pem` or `profile`");
         let tls = self.tls.or(tls).ok_or_else(no_tls)?;
-        Ok(ClientSettings { hosts, tls, routing, timeout: self.timeout.unwrap_or(TIMEOUT_DEFAULT) })
+        Ok(ClientSettings { hosts, tls, routing, timeout: self.timeout })
     }
 }
 

@@ -5,7 +5,7 @@ use crate::client::Client;
 use crate::codec::{Codec, Json, Raw, Text};
 use crate::entry::Version;
 use crate::error::{Error, Result};
-use crate::options::{Options, WriteExpiry};
+use crate::options::{Options, TIMEOUT_DEFAULT, WriteExpiry};
 use anser_model::key::BadKeyspaceName;
 use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::client::ShownVersion;
@@ -59,7 +59,9 @@ impl Client {
     /// This sends no request. If the name is invalid or the keyspace does not exist, the handle's calls
     /// return the error.
     pub fn keyspace(&self, name: impl Into<String>) -> KeyspaceHandle {
-        let options = Options { level: None, timeout: self.shared.timeout, expiry: None };
+        let timeout = self.shared.timeout.unwrap_or(TIMEOUT_DEFAULT);
+        let options =
+            Options { level: None, timeout, is_timeout_set: self.shared.timeout.is_some(), expiry: None };
         let target = HandleCore { client: self.clone(), name: KeyspaceName::new(name), options };
         KeyspaceHandle { target: Arc::new(target), resolver: None }
     }
@@ -138,7 +140,7 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// [client's](crate::ClientBuilder::timeout).
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
-        Arc::make_mut(&mut self.target).options.timeout = timeout;
+        Arc::make_mut(&mut self.target).options.set_timeout(timeout);
         self
     }
 

@@ -6,7 +6,8 @@ use anser_proto::client::{ContextArg, GetReceipt, PutReceipt, ShownVersion};
 use bytes::Bytes;
 use std::time::Duration;
 
-/// The default timeout of an operation, over all its attempts.
+/// The default timeout of an operation, over all its attempts. Unless a timeout is set, a pop whose element
+/// may have left a linearizable key waits longer, for up to [`TIMEOUT_MAX`].
 pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// The longest timeout of an operation; longer ones are reduced to it. Nodes refuse retries older than six
 /// minutes, so that tombstone GC is safe.
@@ -17,7 +18,29 @@ pub const TIMEOUT_MAX: Duration = anser_proto::drivers::retry::TIMEOUT_MAX;
 pub(crate) struct Options {
     pub level: Option<Level>,
     pub timeout: Duration,
+    /// False while `timeout` is the SDK's default.
+    pub is_timeout_set: bool,
     pub expiry: Option<WriteExpiry>,
+}
+
+/// How a linearizable request treats a reply that may be the only copy of some data.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ReplyKeeping {
+    /// Whether the verdict of a commit is such a reply, since its transaction deletes a key.
+    pub includes_verdict: bool,
+    /// Whether a request in doubt asks for it beyond its timeout, since its caller has set none.
+    pub outlasts_timeout: bool,
+}
+
+impl Options {
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
+        self.is_timeout_set = true;
+    }
+
+    pub fn keeping(&self) -> ReplyKeeping {
+        ReplyKeeping { includes_verdict: false, outlasts_timeout: !self.is_timeout_set }
+    }
 }
 
 /// The time at which a written value expires.
@@ -43,6 +66,7 @@ impl From<&PutOptions> for Options {
         Options {
             level: options.level,
             timeout: options.timeout,
+            is_timeout_set: true,
             expiry: options.ttl.map(WriteExpiry::After),
         }
     }

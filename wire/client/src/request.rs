@@ -26,7 +26,7 @@ macro_rules! common_options {
         /// Sets the timeout of each read or write, with retries. The limit is
         /// [`TIMEOUT_MAX`](crate::TIMEOUT_MAX).
         pub fn timeout(mut self, timeout: std::time::Duration) -> Self {
-            self.options.timeout = timeout;
+            self.options.set_timeout(timeout);
             self
         }
     };

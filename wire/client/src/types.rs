@@ -29,6 +29,7 @@
 //! | [`WrongType`](crate::ErrorKind::WrongType) | The key has another type, or an increment found no number |
 //! | [`exceeds_limit`](crate::Error::exceeds_limit) | The collection or the call is too large |
 //! | [`InvalidInput`](crate::ErrorKind::InvalidInput) | An overflow or an unfit keyspace |
+//! | [`Decode`](crate::ErrorKind::Decode) | An element has another format. A pop's error has the element |
 //! | [`is_unknown`](crate::Error::is_unknown) | The update may take effect, even later |
 //!
 //! An update takes effect at most once. In an available keyspace, the client therefore never resends one that
@@ -51,7 +52,7 @@ macro_rules! key_calls {
         /// Sets the timeout of this handle's calls.
         #[must_use]
         pub fn with_timeout(mut self, timeout: std::time::Duration) -> Self {
-            self.place.options().timeout = timeout;
+            self.place.options().set_timeout(timeout);
             self
         }
 

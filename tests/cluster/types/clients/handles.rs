@@ -48,7 +48,9 @@ pub async fn each_type_has_its_operations(keys: &KeyspaceHandle) {
     assert_eq!(list.all().await.unwrap(), ["b", "c", "e"]);
     assert_eq!(list.set(9, "x").await.unwrap_err().kind(), ErrorKind::InvalidInput);
     // The item is gone although it cannot be returned, so the call must not count as failed.
-    assert!(keys.list("list").json::<u32>().pop_back().await.unwrap_err().is_unknown());
+    let error = keys.list("list").json::<u32>().pop_back().await.unwrap_err();
+    assert!(error.is_unknown());
+    assert_eq!(error.removed_elements(), ["e"]);
     assert!(list.delete().await.unwrap() && list.len().await.unwrap() == 0);
 
     let scores = text.sorted_set("scores");

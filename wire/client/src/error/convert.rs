@@ -137,7 +137,7 @@ pub(crate) fn path(keyspace: &KeyspaceName, key: &Key) -> String {
 }
 
 /// Shortens users' text and escapes its control characters, since messages end up in terminals and logs.
-fn printable(text: &str) -> String {
+pub(super) fn printable(text: &str) -> String {
     let mut shown = String::new();
     for (count, character) in text.chars().enumerate() {
         match character {

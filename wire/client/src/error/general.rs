@@ -46,6 +46,7 @@ pub(crate) struct Details {
     pub is_damaged_key: bool,
     pub shortfall: Option<Shortfall>,
     pub siblings: Vec<Version<Bytes>>,
+    pub removed: Vec<Bytes>,
     pub context: Option<String>,
     pub current_revision: Option<Revision>,
 }
@@ -168,6 +169,12 @@ impl Error {
         &self.0.siblings
     }
 
+    /// The elements that a pop has removed, if it could not [decode](ErrorKind::Decode) them. These are their
+    /// only copies. Empty for other errors.
+    pub fn removed_elements(&self) -> &[Bytes] {
+        &self.0.removed
+    }
+
     /// The causal context of the read that found the [`siblings`](Error::siblings). A write with it
     /// supersedes them.
     pub fn context(&self) -> Option<&str> {
@@ -194,6 +201,7 @@ impl Details {
             exceeds_limit: false,
             is_damaged_key: false,
             siblings: Vec::new(),
+            removed: Vec::new(),
             context: None,
             current_revision: None,
         }

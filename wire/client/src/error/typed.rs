@@ -1,10 +1,12 @@
 //! Builds the [`Error`]s that are specific to counters and collections.
 
-use super::convert::path;
+use super::convert::{path, printable};
 use super::general::{Details, Error, ErrorKind};
 use super::{Certainty, PutError, replica_counts};
+use crate::codec::CodecError;
 use anser_model::types::operation::{Kind, Rejection};
 use anser_model::{Key, KeyspaceName};
+use bytes::Bytes;
 
 impl Error {
     /// Converts the error of an update, which no read can resolve if it is unknown.
@@ -74,6 +76,16 @@ impl Error {
     pub(crate) fn after_update(self) -> Error {
         let message = format!("the update was applied, but {self}");
         Details { certainty: Certainty::Unknown, ..Details::new(self.kind(), message) }.build()
+    }
+
+    /// The error of a pop whose elements are not a `codec`.
+    pub(crate) fn undecoded_pop(path: &str, codec: &str, why: &CodecError, removed: Vec<Bytes>) -> Error {
+        let message = format!(
+            "an element was removed from {path}, which is not {codec}: {}; take it from \
+             `Error::removed_elements`, or it is lost",
+            printable(&why.to_string())
+        );
+        Details { certainty: Certainty::Unknown, removed, ..Details::new(ErrorKind::Decode, message) }.build()
     }
 
     /// The error of an update in a keyspace where blind writes do not supersede.

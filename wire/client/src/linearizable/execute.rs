@@ -9,7 +9,7 @@ use crate::error::{Error, ErrorKind, PutError, Result, path, unexpected};
 use crate::handle::{HandleCore, KeyspaceHandle};
 use crate::operations::delivery::{Delivery, Subject};
 use crate::operations::trace::TraceSpan;
-use crate::options::Options;
+use crate::options::{Options, ReplyKeeping};
 use crate::replace::StoredValue;
 use crate::site::Site;
 use crate::transport::monitor;
@@ -38,7 +38,7 @@ impl Client {
         commands: Vec<Command>,
         timeout: Duration,
     ) -> Result<Vec<Reply>> {
-        Ok(self.shared.run_commands(keyspace, key, commands, timeout).await?.0)
+        Ok(self.shared.run_commands(keyspace, key, commands, timeout, ReplyKeeping::default()).await?.0)
     }
 }
 
@@ -66,7 +66,10 @@ impl<C: Codec> KeyspaceHandle<C> {
     ) -> Result<Vec<Reply>> {
         let target = &self.target;
         let key = Key::new(key.into_bytes())?;
-        target.client.execute(target.name()?, &key, Vec::from_iter(commands), target.options.timeout).await
+        let options = target.options;
+        let commands = Vec::from_iter(commands);
+        let shared = &target.client.shared;
+        Ok(shared.run_commands(target.name()?, &key, commands, options.timeout, options.keeping()).await?.0)
     }
 
     /// Adds to a number in a linearizable keyspace, and returns the sum. A missing key counts as 0.
@@ -126,6 +129,7 @@ impl ClientCore {
         key: &Key,
         commands: Vec<Command>,
         timeout: Duration,
+        keeping: ReplyKeeping,
     ) -> Result<(Vec<Reply>, PutReceipt, Site)> {
         let commands = validate(commands)?;
         let is_write = !commands.iter().all(operation::Command::is_read);
@@ -147,7 +151,7 @@ impl ClientCore {
         };
         let span = TraceSpan::new("execute", keyspace);
         let delivery =
-            Delivery { subject: Subject::Linearizable { keyspace, key, is_write }, bytes, timeout };
+            Delivery { subject: Subject::Linearizable { keyspace, key, is_write, keeping }, bytes, timeout };
         let (done, site) = span.instrument(self.execute_with_site(delivery, request)).await;
         span.finish(&done, is_write);
         match done.map_err(|last| convert(last, keyspace, is_write))? {
@@ -195,7 +199,7 @@ pub(crate) async fn execute_one(
 ) -> Result<(Reply, PutReceipt, Site)> {
     let name = target.name()?;
     let (mut replies, receipt, site) =
-        target.client.shared.run_commands(name, key, vec![command], timeout).await?;
+        target.client.shared.run_commands(name, key, vec![command], timeout, ReplyKeeping::default()).await?;
     match replies.pop().ok_or_else(|| unexpected(&"nothing", true))? {
         Reply::ConditionFailed { current } => Err(Error::condition_failed(name, key, current)),
         Reply::Rejected { why } => {

@@ -1,6 +1,7 @@
 //! The background task that confirms the kept replies whose keys have had no further request.
 
 use super::delivery::{Delivery, Subject};
+use crate::options::ReplyKeeping;
 use crate::transport::confirmations::RegisterName;
 use crate::transport::shared::ClientCore;
 use anser_model::state::register::Request;
@@ -71,7 +72,7 @@ async fn send(shared: &ClientCore, due: DueConfirmations<RegisterName, ()>) {
             write_level: None,
         }))
     };
-    let subject = Subject::Linearizable { keyspace, key, is_write: true };
+    let subject = Subject::Linearizable { keyspace, key, is_write: true, keeping: ReplyKeeping::default() };
     if shared.execute(Delivery { subject, bytes: 0, timeout: TIMEOUT }, request).await.is_err() {
         shared.confirmations.put_back(due);
     }

@@ -1,5 +1,6 @@
 //! The kinds of request that the client sends, each with its retry rules and its order of nodes.
 
+use crate::options::ReplyKeeping;
 use crate::transport::peer::{OpKind, Peer};
 use crate::transport::routing::rotation::RotationRun;
 use crate::transport::routing::route::{self, SiteView};
@@ -33,7 +34,7 @@ pub(crate) enum Subject<'a> {
     /// Commands that write, in an available keyspace.
     Update(&'a KeyspaceName, &'a Key, Option<Level>),
     /// A put, a delete, commands or a step of a transaction in a linearizable keyspace.
-    Linearizable { keyspace: &'a KeyspaceName, key: &'a Key, is_write: bool },
+    Linearizable { keyspace: &'a KeyspaceName, key: &'a Key, is_write: bool, keeping: ReplyKeeping },
     /// A scan page. The pages of a segment go to one coordinator, whose replicas have read ahead.
     Page {
         keyspace: &'a KeyspaceName,
@@ -154,10 +155,11 @@ impl<'a> Subject<'a> {
                 (Some(OpKind::Write), peers)
             }
             // Executors rank like proposers.
-            Subject::Update(keyspace, key, _) | Subject::Linearizable { keyspace, key, is_write: true } => {
+            Subject::Update(keyspace, key, _)
+            | Subject::Linearizable { keyspace, key, is_write: true, .. } => {
                 (Some(OpKind::Write), route::proposer_order(site, keyspace, key, run()))
             }
-            Subject::Linearizable { keyspace, key, is_write: false } => {
+            Subject::Linearizable { keyspace, key, is_write: false, .. } => {
                 (Some(OpKind::Read), route::proposer_order(site, keyspace, key, run()))
             }
             Subject::Page { keyspace, partition, segment, .. } => {

@@ -3,7 +3,7 @@
 use super::delivery::{Delivery, Subject};
 use super::trace::TraceSpan;
 use crate::error::{GetError, PutError};
-use crate::options::{Found, Options, Written};
+use crate::options::{Found, Options, ReplyKeeping, Written};
 use crate::site::Site;
 use crate::transport::shared::ClientCore;
 use anser_model::key::VALUE_BYTES_MAX;
@@ -84,7 +84,10 @@ impl ClientCore {
         };
         let is_linearizable = self.view().is_linearizable(keyspace);
         let (subject, bytes) = match is_linearizable {
-            true => (Subject::Linearizable { keyspace, key, is_write: true }, body_bytes(&value)),
+            true => (
+                Subject::Linearizable { keyspace, key, is_write: true, keeping: ReplyKeeping::default() },
+                body_bytes(&value),
+            ),
             false => (Subject::Put(keyspace, key, options.level), key.as_bytes().len() + body_bytes(&value)),
         };
         let mut last_rid = None;

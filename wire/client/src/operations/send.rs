@@ -8,13 +8,14 @@ use super::delivery::{Candidates, Delivery, Subject};
 use super::overdue::Overdue;
 use super::site_route::SiteRoute;
 use super::{site_return, trace};
+use crate::options::{ReplyKeeping, TIMEOUT_MAX};
 use crate::site::Site;
 use crate::transport::monitor;
 use crate::transport::peer::Peer;
 use crate::transport::routing::route::{self, SiteView};
 use crate::transport::shared::ClientCore;
 use anser_model::ring::DcName;
-use anser_model::state::register::hands_over_data;
+use anser_model::state::register::{commits_block, hands_over_data};
 use anser_model::{Hlc, RequestId};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
@@ -44,6 +45,8 @@ struct Sending<'a> {
     maybe_accepted: bool,
     /// Whether the register has been asked to keep the reply.
     is_kept: bool,
+    /// Whether the request gets more time if that reply is outstanding at its timeout.
+    may_prolong: bool,
 }
 
 impl ClientCore {
@@ -134,6 +137,7 @@ impl<'a> Sending<'a> {
             issued,
             maybe_accepted: false,
             is_kept: false,
+            may_prolong: false,
         };
         (sending, candidates)
     }
@@ -199,9 +203,9 @@ impl<'a> Sending<'a> {
                             Some(call.typed(keyspace, key, &mut self.driver, request).await)
                         }
                         // Boxed, so that it does not enlarge the future of every request.
-                        Subject::Linearizable { .. } => {
+                        Subject::Linearizable { keeping, .. } => {
                             let request = request();
-                            let request = self.extend(request);
+                            let request = self.extend(request, keeping);
                             Box::pin(call.linearizable(bytes, &mut overdue, request)).await
                         }
                     };
@@ -236,6 +240,7 @@ impl<'a> Sending<'a> {
                     sleep(pause).await;
                     return Ok(None);
                 }
+                RetryStep::GiveUp(_) if self.prolong() => None,
                 RetryStep::GiveUp(error) => return Err(self.give_up(error, candidates)),
             };
             if let Some(outcome) = answer.and_then(|answer| self.driver.record(answer)) {
@@ -289,15 +294,25 @@ impl<'a> Sending<'a> {
     }
 
     /// Has the register keep a reply that holds removed data, for as long as the call may ask for it.
-    fn extend(&mut self, mut request: ClientRequest) -> ClientRequest {
+    fn extend(&mut self, mut request: ClientRequest, keeping: ReplyKeeping) -> ClientRequest {
         let ClientRequest::Execute(execute) = &mut request else { return request };
-        if !self.is_kept && hands_over_data(&execute.request.commands) {
+        let commands = &execute.request.commands;
+        if !self.is_kept
+            && (hands_over_data(commands) || (keeping.includes_verdict && commits_block(commands)))
+        {
             self.is_kept = true;
+            self.may_prolong = keeping.outlasts_timeout;
             let owed = self.shared.confirmations.take(&(execute.keyspace.clone(), execute.key.clone()));
-            self.driver.keep_reply(self.delivery.timeout, owed);
+            let asking = if self.may_prolong { TIMEOUT_MAX } else { self.delivery.timeout };
+            self.driver.keep_reply(asking, owed);
         }
         self.driver.extend(&mut execute.request);
         request
+    }
+
+    /// Returns whether a request in doubt continues after its timeout.
+    fn prolong(&mut self) -> bool {
+        std::mem::take(&mut self.may_prolong) && self.driver.prolong(TIMEOUT_MAX, self.elapsed)
     }
 
     /// Queues the confirmations that the request owes at its end, given the size of its replies.

@@ -3,6 +3,7 @@
 
 use super::delivery::{Delivery, Subject};
 use super::trace::TraceSpan;
+use crate::options::ReplyKeeping;
 use crate::transport::shared::ClientCore;
 use anser_model::KeyspaceName;
 use anser_model::state::register::Request;
@@ -39,6 +40,7 @@ impl ClientCore {
         timed: &mut TimedLease,
         keyspace: &KeyspaceName,
         timeout: Duration,
+        keeping: ReplyKeeping,
     ) -> Result<Vec<Reply>, RunEnding<OpError>> {
         timed.lease.lengthen(driver.lease_ms());
         loop {
@@ -55,7 +57,8 @@ impl ClientCore {
             let renewal = timed.lease.take_renewal(&parts, timed.now());
             let has_renewal = renewal.is_some();
             let wave = parts.into_iter().chain(renewal);
-            let mut results = join_all(wave.map(|part| self.send_part(keyspace, part, timeout))).await;
+            let mut results =
+                join_all(wave.map(|part| self.send_part(keyspace, part, timeout, keeping))).await;
             if has_renewal && let Some(result) = results.pop() {
                 timed.lease.record(result);
             }
@@ -71,6 +74,7 @@ impl ClientCore {
         keyspace: &KeyspaceName,
         Part { key, commands }: Part,
         timeout: Duration,
+        keeping: ReplyKeeping,
     ) -> Result<Vec<Reply>, PartError<OpError>> {
         let request = |rid, issued, retry| {
             ClientRequest::Execute(Box::new(ExecuteRequest {
@@ -82,7 +86,7 @@ impl ClientCore {
             }))
         };
         let bytes = commands.iter().map(Command::payload_bytes).sum();
-        let subject = Subject::Linearizable { keyspace, key: &key, is_write: true };
+        let subject = Subject::Linearizable { keyspace, key: &key, is_write: true, keeping };
         let delivery = Delivery { subject, bytes, timeout };
         let span = TraceSpan::new("transaction", keyspace);
         let done = span.instrument(self.execute(delivery, request)).await;

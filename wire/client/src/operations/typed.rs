@@ -103,7 +103,8 @@ impl ClientCore {
         let full_timeout = request.options.timeout.min(TIMEOUT_MAX);
         let mut timeout = full_timeout;
         let attempt = |rid, issued, retry| request.request(rid, issued, retry);
-        let linearizable = Subject::Linearizable { keyspace, key, is_write };
+        let linearizable =
+            Subject::Linearizable { keyspace, key, is_write, keeping: request.options.keeping() };
         if !self.view().is_linearizable(keyspace) {
             if hands_over_data(request.commands) && self.view().lacks_mode_of(keyspace) {
                 // Boxed, so that it does not enlarge the future of every request.

@@ -3,11 +3,12 @@
 //! Invariant: a rejected command changes nothing, not even the expiry time that its request would have set.
 
 use crate::codec::CodecError;
-use crate::error::{Error, Result, unexpected};
+use crate::error::{Error, Result, path, unexpected};
 use crate::handle::HandleCore;
 use crate::options::Options;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Comparison, KeyCommand, Kind, Presence, Rejection, Reply};
+use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -65,12 +66,14 @@ impl<T> Operation<T> {
         let name = target.name()?;
         let started = Instant::now();
         let is_write = !command.is_read();
+        let is_pop = command.is_pop();
         let mut commands = vec![command];
         if let Some(expiry) = options.expiry {
             let expire = KeyCommand::Expire { expiry: expiry.into(), presence, comparison: Comparison::Any };
             commands.extend([KeyCommand::RequireSuccess, expire].map(Command::Key));
         }
         let replies = target.client.shared.run_typed(name, &key, &commands, options).await?;
+        let removed = replies.first().filter(|_| is_pop).map(elements).unwrap_or_default();
         let result = match replies.into_iter().next() {
             Some(Reply::Rejected(why)) => Err(Unfit::Rejected(why)),
             reply => reply.ok_or(Unfit::Reply).and_then(finish),
@@ -81,6 +84,9 @@ impl<T> Operation<T> {
         };
         Err(match unfit {
             Unfit::Reply => unexpected(&"with the reply to another command", is_write),
+            Unfit::Decode(codec, why) if is_pop => {
+                Error::undecoded_pop(&path(name, &key), &codec, &why, removed)
+            }
             Unfit::Decode(codec, why) if is_write => Error::decode(name, &key, &codec, &why).after_update(),
             Unfit::Decode(codec, why) => Error::decode(name, &key, &codec, &why),
             Unfit::Rejected(why @ Rejection::WrongType) => {
@@ -96,6 +102,16 @@ impl<T> Operation<T> {
 }
 
 awaitable!([T: Send + 'static] Operation<T>, 'static, Result<T>, target);
+
+/// The elements in the reply to a pop.
+fn elements(reply: &Reply) -> Vec<Bytes> {
+    match reply {
+        Reply::Bytes(item) => vec![item.clone()],
+        Reply::Items(items) => items.clone(),
+        Reply::Scored(members) => members.iter().map(|(member, _)| member.clone()).collect(),
+        _ => Vec::new(),
+    }
+}
 
 /// The type of a key; `None` if it does not exist.
 async fn kind_of(target: &HandleCore, key: &Key, options: Options) -> Result<Option<Kind>> {

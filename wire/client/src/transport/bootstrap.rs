@@ -4,7 +4,7 @@
 //! The first host has a short head start, so that connecting to a healthy nearby cluster costs one handshake.
 
 use crate::error::{ConnectError, HostError, Tried};
-use crate::options::TIMEOUT_MAX;
+use crate::options::{TIMEOUT_DEFAULT, TIMEOUT_MAX};
 use crate::transport::attempt;
 use crate::transport::clock::{sample_of, system_ms};
 use crate::transport::home::{self, Awaited, ListedAddress};
@@ -106,7 +106,11 @@ pub(crate) async fn connect(settings: &ClientSettings) -> Result<Bootstrap, Host
     let credentials =
         credentials.map_err(|error| HostError::new(ConnectError::Credentials(error.to_string())))?;
     let endpoint = ClientEndpoint::new(credentials);
-    let mut race = Race::start(endpoint.clone(), hosts, (*timeout).clamp(ADDRESS_TIMEOUT, TIMEOUT_MAX));
+    let mut race = Race::start(
+        endpoint.clone(),
+        hosts,
+        timeout.unwrap_or(TIMEOUT_DEFAULT).clamp(ADDRESS_TIMEOUT, TIMEOUT_MAX),
+    );
     let mut tried = Vec::new();
     let mut unresolved = Vec::new();
     let mut refused = None;

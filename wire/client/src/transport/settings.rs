@@ -1,6 +1,5 @@
 //! The hosts, credentials, routing options and default timeout with which a client starts.
 
-use crate::options::TIMEOUT_DEFAULT;
 use crate::profile::HostProfile;
 use anser_quic::{HostPort, RoutingOptions};
 use std::fmt;
@@ -19,13 +18,13 @@ pub(crate) struct ClientSettings {
     pub hosts: Vec<HostPort>,
     pub tls: Tls,
     pub routing: RoutingOptions,
-    pub timeout: Duration,
+    pub timeout: Option<Duration>,
 }
 
 impl From<HostProfile> for ClientSettings {
     fn from(HostProfile { hosts, ca, cert, key }: HostProfile) -> ClientSettings {
         let routing = RoutingOptions::of(&hosts);
-        ClientSettings { hosts, routing, tls: Tls::Files { ca, cert, key }, timeout: TIMEOUT_DEFAULT }
+        ClientSettings { hosts, routing, tls: Tls::Files { ca, cert, key }, timeout: None }
     }
 }
 

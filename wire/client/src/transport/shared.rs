@@ -28,8 +28,8 @@ pub(crate) struct ClientCore {
     pub site_failover: bool,
     pub events: EventSender,
     pub runtime: RuntimeWatch,
-    /// The default timeout of keyspace handles.
-    pub timeout: Duration,
+    /// The default timeout of keyspace handles, if one is set.
+    pub timeout: Option<Duration>,
     /// Set only in a blocking client.
     #[cfg(feature = "blocking")]
     pub thread: OnceLock<super::runtime::RuntimeThread>,

@@ -6,6 +6,7 @@
 use crate::error::{Error, Result, unexpected};
 use crate::handle::HandleCore;
 use crate::operations::transaction::TimedLease;
+use crate::options::ReplyKeeping;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Condition, Expiry, Reply, Value};
 use anser_proto::drivers::retry::OpError;
@@ -55,8 +56,11 @@ impl TransactionState {
         let name = target.name()?;
         let missing: BTreeSet<&Key> = keys.iter().filter(|key| !self.values.contains_key(key)).collect();
         self.driver.stage(missing.iter().map(|&key| (key.clone(), Command::Get)).collect());
-        let staged =
-            target.client.shared.drive(&mut self.driver, &mut self.lease, name, target.options.timeout).await;
+        let staged = target
+            .client
+            .shared
+            .drive(&mut self.driver, &mut self.lease, name, target.options.timeout, ReplyKeeping::default())
+            .await;
         let replies = staged.map_err(|ending| Error::of_transaction(ending, name))?;
         for (key, reply) in missing.into_iter().zip(replies) {
             let entry = match reply {
@@ -76,8 +80,11 @@ impl TransactionState {
         if !keeps_writes {
             self.writes.clear();
         }
+        // The closure's result may hold the only copy of a deleted value.
+        let includes_verdict = self.writes.values().any(|write| matches!(write, Command::Delete { .. }));
+        let keeping = ReplyKeeping { includes_verdict, ..target.options.keeping() };
         self.driver.commit(std::mem::take(&mut self.writes).into_iter().collect());
-        match shared.drive(&mut self.driver, &mut self.lease, name, target.options.timeout).await {
+        match shared.drive(&mut self.driver, &mut self.lease, name, target.options.timeout, keeping).await {
             Ok(replies) => Err(unexpected(&replies, true)),
             Err(ending) => Ok(ending),
         }
