@@ -69,6 +69,12 @@ impl Ancestry {
         (lacks_change && !may_be_forgotten) || present.names.iter().any(is_reused)
     }
 
+    /// Whether a rollback has given the ID of an `earlier` keyspace to one of another name.
+    pub fn has_reused(&self, earlier: &Ancestry, id: KeyspaceId) -> bool {
+        let name_in = |ancestry: &Ancestry| ancestry.names.iter().find(|(known, _)| *known == id).copied();
+        name_in(self).zip(name_in(earlier)).is_some_and(|(name, earlier)| name != earlier)
+    }
+
     /// Adopts a state that follows this one.
     pub fn advance(&mut self, present: &RingHistory) {
         self.ring_version = present.ring_version;

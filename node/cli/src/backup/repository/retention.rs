@@ -84,7 +84,11 @@ impl RetentionRule<'_> {
         if !later.overtaken_by(older).is_empty() {
             return false;
         }
-        older.keyspaces.iter().filter(|saved| saved.round.is_some()).all(|saved| {
+        let mut saved = older.keyspaces.iter().filter(|saved| saved.round.is_some());
+        saved.all(|saved| {
+            if later.ancestry.has_reused(&older.ancestry, saved.id) {
+                return true;
+            }
             let Some(kept) = later.keyspaces.iter().find(|kept| kept.id == saved.id) else {
                 return !self.existing.contains(&saved.id);
             };
@@ -97,7 +101,8 @@ impl RetentionRule<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::repository::{KeyspaceProgress, Point, Timeline};
+    use crate::backup::repository::{KeyspaceProgress, Point, RingHistory, Timeline};
+    use anser_model::KeyspaceName;
 
     const START_MS: u64 = 100;
 
@@ -116,6 +121,24 @@ mod tests {
         };
         let at_start = if time_ms <= START_MS { last.clone() } else { Progress::default() };
         GenerationState { number, last_ms: time_ms, aged_ms: u64::MAX, last, at_start, is_intact: true }
+    }
+
+    #[test]
+    fn keyspace_that_has_vanished_in_a_rollback_needs_no_later_point() {
+        let named = |mut state: GenerationState, name: &str| {
+            let names = [(KeyspaceId(1), KeyspaceName::new(name).unwrap())];
+            state.last.ancestry.advance(&RingHistory::new(1, &[], &names, 1));
+            state
+        };
+        for (name, expires) in [("bank", false), ("cache", true)] {
+            let mut later = named(generation(2, 60), name);
+            later.last.keyspaces[0].exact = None;
+            later.at_start = later.last.clone();
+            let rule =
+                RetentionRule { start_ms: START_MS, existing: &[KeyspaceId(1)], access_generation: None };
+            let expired = choose_expired(&[named(generation(1, 50), "bank"), later], rule);
+            assert_eq!(expired.is_some(), expires, "{name}");
+        }
     }
 
     #[test]

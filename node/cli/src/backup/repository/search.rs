@@ -80,9 +80,16 @@ impl Repository {
         let mut found = None;
         let mut recorded = None;
         let mut successor = None;
-        for number in self.generations().await?.into_iter().rev().filter(|number| *number < end) {
+        for number in self.generations().await?.into_iter().rev().filter(|number| *number <= end) {
             let generation = self.generation(number).await?;
             if generation.segments.is_empty() {
+                continue;
+            }
+            // Only this one records the date of the last rules before it.
+            if number == end {
+                let last = self.last_readable(&generation, drop).await?;
+                recorded = last.and_then(|last| last.progress.lineage?.access);
+                successor = Some(number);
                 continue;
             }
             if recorded.is_none() && successor.is_some_and(|successor| number + 1 < successor) {

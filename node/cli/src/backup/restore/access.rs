@@ -19,13 +19,16 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) struct SavedRules {
     /// When they were read from the cluster.
     pub time_ms: u64,
-    /// The cluster's ring version at that time. Files, the segments of release 0.6.0 and those
-    /// after a rollback lack it.
+    /// The cluster's ring version at that time. Files and the segments of release 0.6.0 lack it.
     pub ring_version: Option<u64>,
+    /// Whether their writer has seen a rollback of the cluster, which lowers that version.
+    pub follows_rollback: bool,
+    /// The ways in which rollbacks have changed the rights of the point's time.
+    pub warnings: BTreeSet<String>,
     /// Whether the repository may have lost newer ones.
     pub may_be_outdated: bool,
     rights: BTreeMap<CertificateName, Rights>,
-    /// The point's rules for each dropped keyspace whose name these rules give to a newer keyspace.
+    /// The point's rules for each keyspace whose name these rules may give to a newer keyspace.
     replaced: BTreeMap<KeyspaceName, SavedRules>,
 }
 
@@ -55,7 +58,8 @@ impl SavedRules {
     pub fn newest(all: impl IntoIterator<Item = SavedRules>) -> Option<SavedRules> {
         let telling = all.into_iter().filter(|rules| !rules.rights.is_empty() || rules.may_be_outdated);
         let telling: Vec<SavedRules> = telling.collect();
-        let has_versions = telling.iter().all(|rules| rules.ring_version.is_some());
+        let has_versions = telling.iter().all(|rules| rules.ring_version.is_some())
+            && telling.chunk_by(|a, b| a.follows_rollback == b.follows_rollback).count() == 1;
         telling.into_iter().max_by_key(|rules| (rules.ring_version.filter(|_| has_versions), rules.time_ms))
     }
 
@@ -68,12 +72,37 @@ impl SavedRules {
         }
     }
 
-    /// Repeats the revocations that a rollback of the cluster has undone, and gives their earlier rights to
-    /// the names that it has left unrestricted. They could otherwise read the data that is restored.
-    pub fn restrict_again(&mut self, earlier: &SavedRules) {
+    /// Repeats the revocations from before a rollback of the cluster, and gives their earlier rights to the
+    /// names that it has left unrestricted. They could otherwise read the `keyspaces` that are restored.
+    pub fn restrict_again<'a>(
+        &mut self,
+        earlier: &SavedRules,
+        keyspaces: impl Iterator<Item = &'a KeyspaceName> + Clone,
+    ) {
+        self.warnings.extend(earlier.warnings.iter().cloned());
         for (name, rights) in &earlier.rights {
-            if *rights == Rights::Revoked || !self.rights.contains_key(name) {
-                self.rights.insert(name.clone(), rights.clone());
+            let permission_in = |rights: &Rights, keyspace: &KeyspaceName| {
+                rights.grants().find(|(granted, _)| *granted == keyspace).map(|(_, permission)| permission)
+            };
+            match self.rights.get(name) {
+                Some(Rights::Revoked) => {}
+                // The rollback may have returned a withdrawn grant, or an operator may have made it since.
+                Some(later) if *rights != Rights::Revoked => {
+                    let wider =
+                        keyspaces.clone().filter(|it| permission_in(later, it) > permission_in(rights, it));
+                    self.warnings.extend(wider.map(|keyspace| {
+                        format!(
+                            "{name} has more access to keyspace {keyspace} than before the cluster's rollback"
+                        )
+                    }));
+                }
+                _ => {
+                    let access = summary(rights);
+                    self.warnings.insert(format!(
+                        "the restore sets the access of {name} to \"{access}\", as before the cluster's rollback"
+                    ));
+                    self.rights.insert(name.clone(), rights.clone());
+                }
             }
         }
     }
@@ -249,7 +278,8 @@ pub(super) async fn advise_grants(
     replacements: &[KeyspaceName],
     created: &[KeyspaceName],
 ) {
-    let keyspaces: BTreeSet<&KeyspaceName> = replacements.iter().chain(created).collect();
+    let keyspaces: BTreeSet<&KeyspaceName> =
+        replacements.iter().chain(created).chain(saved.replaced.keys()).collect();
     if keyspaces.is_empty() {
         return;
     }
@@ -262,7 +292,7 @@ pub(super) async fn advise_grants(
         }
         if !commands.is_empty() {
             output::note(&format!(
-                "warning: keyspace {keyspace} is newer than its saved grants, and lacks them; repeating the restore \
+                "warning: keyspace {keyspace} lacks the grants that it had at the point; repeating the restore \
                  with --access does not return them; if they should apply to it, run {}",
                 commands.join(" and ")
             ));

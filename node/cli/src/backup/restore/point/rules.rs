@@ -144,9 +144,8 @@ impl SegmentRules {
                         let header = header_of(&segment, identities).await?;
                         let mut rules = SavedRules::of_segment(&header, access.time_ms);
                         let progress = segment.preamble.progress;
-                        // Another part may have a higher version from before a rollback.
-                        rules.ring_version =
-                            progress.ring_version.filter(|_| progress.ancestry.first_generation == 0);
+                        rules.ring_version = progress.ring_version;
+                        rules.follows_rollback = progress.ancestry.first_generation > 0;
                         let names = header.keyspaces.into_iter().map(|saved| saved.name).collect();
                         return Ok(Some(SegmentRules { rules, names, progress }));
                     }
@@ -168,7 +167,7 @@ impl SegmentRules {
 
     /// Whether these rules need earlier ones, for keyspaces of a point in this generation.
     pub fn need_earlier(&self, generation: u64, keyspaces: &[(KeyspaceId, KeyspaceName)]) -> bool {
-        self.undo(generation) || keyspaces.iter().any(|(id, name)| self.lack(generation, *id, name))
+        self.undo(generation) || keyspaces.iter().any(|(id, _)| self.follow_drop(*id))
     }
 
     /// These rules, with what they lack of `earlier` ones for keyspaces of a point in this generation.
@@ -179,10 +178,12 @@ impl SegmentRules {
         keyspaces: &[(KeyspaceId, KeyspaceName)],
     ) -> SavedRules {
         let mut rules = self.rules.clone();
-        if self.undo(generation) {
-            rules.restrict_again(earlier);
+        let is_undone = self.undo(generation);
+        if is_undone {
+            rules.restrict_again(earlier, keyspaces.iter().map(|(_, name)| name));
         }
-        for (_, name) in keyspaces.iter().filter(|(id, name)| self.lack(generation, *id, name)) {
+        // After a rollback, a keyspace of the same name and ID may be a new one.
+        for (_, name) in keyspaces.iter().filter(|(id, _)| is_undone || self.follow_drop(*id)) {
             if self.names.contains(name) || !self.rules.grants_of(name).is_empty() {
                 rules.keep_replaced(name, earlier);
             } else {
@@ -197,14 +198,8 @@ impl SegmentRules {
         generation < self.progress.ancestry.first_generation
     }
 
-    /// Whether a keyspace of this generation has been dropped or has vanished, and is not just left out.
-    fn lack(&self, generation: u64, id: KeyspaceId, name: &KeyspaceName) -> bool {
-        let index = self.progress.keyspaces.iter().position(|known| known.id == id);
-        if self.undo(generation) {
-            // An ID that is not saved can belong to any keyspace.
-            index.and_then(|index| self.names.get(index)) != Some(name)
-        } else {
-            index.is_none() && !self.progress.existing.contains(&id)
-        }
+    /// Whether these rules are from after a keyspace was dropped, and not just left out of the backup.
+    fn follow_drop(&self, id: KeyspaceId) -> bool {
+        !self.progress.existing.contains(&id) && self.progress.keyspaces.iter().all(|known| known.id != id)
     }
 }

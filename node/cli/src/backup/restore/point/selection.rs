@@ -82,6 +82,9 @@ impl PointSelection {
             warnings::of_old_rules(&self.parts, intact_ms).iter().for_each(|line| output::note(line));
         }
         damaged.into_iter().for_each(DamagedRules::warn);
+        for warning in &self.rules.warnings {
+            output::note(&format!("warning: {warning}; see `anser access`"));
+        }
         Ok(())
     }
 

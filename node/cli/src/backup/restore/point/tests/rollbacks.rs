@@ -90,3 +90,51 @@ async fn rollbacks_undo_no_revocation_and_no_withdrawal_for_an_earlier_point() {
         }
     }
 }
+
+#[tokio::test]
+async fn loss_of_the_last_rules_before_a_rollback_is_reported() {
+    let mut history = History::new();
+    history.append(Round, vec![put("a", "secret"), BatchEnd]);
+    set_rules(&mut history, &json!({ "fired": "Revoked" }));
+    history.append(Round, vec![BatchEnd]);
+    history.start_generation();
+    history.last.progress.ancestry = Ancestry::starting_at(2);
+    history.start_ms = 10;
+    set_rules(&mut history, &json!({}));
+    history.append(Round, vec![BatchEnd]);
+    let rules = history.verified(Round, 1).await.unwrap().rules();
+    assert!(!rules.may_be_outdated);
+    assert!(rules.warnings.iter().any(|line| line.contains("access of fired")), "{rules:?}");
+    history.remove("0000000001/0000000002");
+    assert!(history.verified(Round, 1).await.unwrap().rules().may_be_outdated);
+}
+
+#[tokio::test]
+async fn keyspace_that_is_created_again_with_its_id_keeps_its_earlier_grants_for_advice() {
+    let mut history = rolled_back();
+    history.name = Some("secret");
+    let rights = json!({ "payroll": { "Granted": {} }, "web": { "Granted": { "secret": "Read" } } });
+    set_rules(&mut history, &rights);
+    history.append(Round, vec![BatchEnd]);
+    let rules = history.verified(Round, 1).await.unwrap().rules();
+    assert!(rules.warnings.iter().any(|line| line.starts_with("web has more access")), "{rules:?}");
+
+    set_rules(&mut history, &json!({ "payroll": { "Granted": {} } }));
+    history.append(Round, vec![BatchEnd]);
+    let rules = history.verified(Round, 1).await.unwrap().rules();
+    assert_eq!(rules.missing_grants(&KeyspaceName::new("secret").unwrap(), false, &history.access).len(), 1);
+}
+
+#[test]
+fn ring_versions_order_only_the_rules_on_one_side_of_a_rollback() {
+    let rules = |time_ms, version, follows_rollback| {
+        let mut rules = SavedRules::default();
+        rules.time_ms = time_ms;
+        rules.ring_version = Some(version);
+        rules.follows_rollback = follows_rollback;
+        rules.may_be_outdated = true;
+        rules
+    };
+    assert_eq!(SavedRules::newest([rules(1, 9, true), rules(2, 8, true)]).unwrap().time_ms, 1);
+    assert_eq!(SavedRules::newest([rules(1, 9, false), rules(2, 8, true)]).unwrap().time_ms, 2);
+}
