@@ -3,13 +3,12 @@
 // Invariant: at most one request is in flight, and none is sent while the tab is hidden.
 
 /** @import { State } from "./state.d.ts" */
-/** @import { Sample } from "./traffic.js" */
 import { badge, byId, html, show } from "./dom.js";
 import { duration } from "./format.js";
 import { rebalancing, summary } from "./overview.js";
 import { dataCentres, ring } from "./ring.js";
-import { actors, events, keyspaces, members } from "./tables.js";
-import { HISTORY_SECONDS, sample, traffic } from "./traffic.js";
+import { actors, events, keyspaces, members, resources } from "./tables.js";
+import { charts, coverage, repair } from "./traffic.js";
 
 const POLL_MS = 2000;
 const TIMEOUT_MS = 10_000;
@@ -18,8 +17,6 @@ const STALE_MS = 6000;
 
 /** @type {State | undefined} */
 let state;
-/** @type {Sample[]} */
-let history = [];
 /** @type {string | undefined} */
 let selectedName;
 /** @type {Set<string>} */
@@ -55,15 +52,15 @@ function render() {
   show("version", `Anser ${state.version}, up for ${duration(state.uptime_seconds)}`);
   if (!cluster) return;
   const selected = cluster.members.find((member) => member.name === selectedName);
-  const latest = history.at(-1)?.at === state.uptime_seconds ? history.at(-1) : undefined;
-  show("cluster-scope", `as seen by ${node}`);
-  show("node-scope", `only the requests that ${node} coordinates, and its own replicas`);
+  show("cluster-scope", `as seen by ${node}; ${coverage(cluster)}`);
+  show("traffic", ...charts(cluster.traffic));
   show("ring", ...ring(cluster, selected));
   show("dcs", ...dataCentres(cluster, wan_links, selected));
   show("moves", rebalancing(cluster));
-  show("traffic", ...traffic(state, history, latest));
+  show("resources", ...resources(cluster, options("members")));
   show("members", ...members(cluster, options("members")));
-  show("keyspaces", ...keyspaces(cluster, latest?.keyspaces, options("keyspaces")));
+  show("keyspaces", ...keyspaces(cluster, options("keyspaces")));
+  show("repair", repair(state));
   show("events", ...events(cluster.events, expanded.has("events")));
 }
 
@@ -90,14 +87,6 @@ function renderFreshness() {
 function accept(next) {
   // The document's format belongs to the release that served this script.
   if (state && state.version !== next.version) return location.reload();
-  if (!state || state.view.node !== next.view.node || next.uptime_seconds < state.uptime_seconds) {
-    history = [];
-  } else if (next.uptime_seconds > state.uptime_seconds) {
-    const added = sample(state, next);
-    history = [...history, ...(added ? [added] : [])].filter(({ at }) =>
-      at > next.uptime_seconds - HISTORY_SECONDS
-    );
-  }
   state = next;
   render();
   [receivedAt, failure] = [Date.now(), ""];

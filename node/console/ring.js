@@ -1,88 +1,94 @@
 // The picture of the ring, and the data centres with their members.
 
-/** @import { Cluster, Member, WanLink } from "./state.d.ts" */
+/** @import { Cluster, HealthCounts, Member, WanLink } from "./state.d.ts" */
 /** @import { Child } from "./dom.js" */
 import { badge, html, svg } from "./dom.js";
-import { byName, bytes, duration, HEALTHS, memberStatus, number, plural } from "./format.js";
+import { byName, bytes, duration, HEALTHS, memberStatus, number, plural, sum } from "./format.js";
 
 /** With more members, each is drawn as a small square. */
 const TILES_MAX = 24;
 /** With more data centres, the ring has no track for each. */
 const TRACKS_MAX = 4;
-/** The parts into which thin gaps divide each track. */
-const SECTORS = 16;
+/** The part of the circle that a track covers. The opening at the top holds the tracks' labels. */
+const SWEEP = 0.88;
+/** The least part of a track that a state gets, so that a single partition among thousands is visible. */
+const SHARE_MIN = 1 / 500;
 /** The radii of the outer track, and the width of an inner one with its gap. */
 const OUTER = 148, INNER = 124, TRACK = 15;
 
 /**
- * One track of the ring, clockwise from the top. It has one path per colour.
- * @param {(string | undefined)[]} tones The colour of each arc.
+ * A part of a track, between two fractions of its length.
+ * @param {number} from
+ * @param {number} to
+ * @param {number} inner
+ * @param {number} outer
+ * @returns {string}
+ */
+function arc(from, to, inner, outer) {
+  /** @type {(radius: number, fraction: number) => string} */
+  const point = (radius, fraction) => {
+    const angle = ((1 - SWEEP) / 2 + SWEEP * fraction) * 2 * Math.PI;
+    return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`;
+  };
+  const large = SWEEP * (to - from) > 0.5 ? 1 : 0;
+  return `M${point(inner, from)}L${point(outer, from)}A${outer} ${outer} 0 ${large} 1 ${point(outer, to)}` +
+    `L${point(inner, to)}A${inner} ${inner} 0 ${large} 0 ${point(inner, from)}Z`;
+}
+
+/**
+ * One track of the ring. Its states run clockwise from the worst, in proportion to their counts.
+ *
+ * Partitions are not drawn in their order: there are too many for an arc each, and an arc that shows the
+ * worst of several overstates every problem.
+ * @param {HealthCounts} counts
+ * @param {number} partitions Those that `counts` omits are grey.
  * @param {number} inner
  * @param {number} outer
  * @returns {Element[]}
  */
-function track(tones, inner, outer) {
-  /** @type {(radius: number, arc: number) => string} */
-  const point = (radius, arc) => {
-    // The opening at the top holds the tracks' labels.
-    const angle = (0.06 + 0.88 * arc / tones.length) * 2 * Math.PI;
-    return `${(radius * Math.sin(angle)).toFixed(2)} ${(-radius * Math.cos(angle)).toFixed(2)}`;
-  };
-  /** @type {Map<string, string>} */
-  const paths = new Map();
-  const perSector = Math.ceil(tones.length / SECTORS);
-  let start = 0;
-  tones.forEach((tone = "absent", arc) => {
-    // Neighbours of one colour are drawn as one shape, which avoids seams.
-    const endsSector = (arc + 1) % perSector === 0;
-    if (!endsSector && (tones[arc + 1] ?? "absent") === tone) return;
-    const end = arc + 1 - (endsSector ? perSector / 50 : 0);
-    const shape =
-      `M${point(inner, start)}L${point(outer, start)}A${outer} ${outer} 0 0 1 ${point(outer, end)}` +
-      `L${point(inner, end)}A${inner} ${inner} 0 0 0 ${point(inner, start)}`;
-    start = arc + 1;
-    paths.set(tone, (paths.get(tone) ?? "") + shape);
+function track(counts, partitions, inner, outer) {
+  const states = HEALTHS.map(({ letter, tone }) => ({ tone, count: counts[letter] ?? 0 })).reverse();
+  states.push({ tone: "absent", count: partitions - sum(states.map(({ count }) => count)) });
+  const shares = states
+    .filter(({ count }) => count > 0)
+    .map(({ tone, count }) => ({ tone, share: Math.max(count / partitions, SHARE_MIN) }));
+  const total = sum(shares.map(({ share }) => share));
+  let end = 0;
+  return shares.map(({ tone, share }) => {
+    const start = end;
+    end += share / total;
+    return svg("path", { class: tone, d: arc(start, end, inner, outer) });
   });
-  return [...paths].map(([tone, d]) => svg("path", { class: tone, d }));
 }
-
-/** @type {(member: Member, arc: number) => boolean} */
-const holds = (member, arc) => {
-  const byte = parseInt(member.arcs.slice((arc >> 3) * 2, (arc >> 3) * 2 + 2), 16);
-  return (byte >> (arc % 8) & 1) === 1;
-};
 
 /**
  * @param {Cluster} cluster
- * @param {Member | undefined} selected Only its partitions are coloured.
+ * @param {Member | undefined} selected Only its partitions are shown.
  * @returns {Child[]}
  */
 export function ring(cluster, selected) {
-  /** @type {(name: string, arcs: string, inner: number, outer: number, isShown: boolean) => Element[]} */
-  const labelled = (name, arcs, inner, outer, isShown) => {
-    const tones = [...arcs].map((letter, arc) =>
-      isShown && (!selected || holds(selected, arc))
-        ? HEALTHS.find((health) => health.letter === letter)?.tone
-        : undefined
-    );
+  /** @type {(name: string, counts: HealthCounts, inner: number, outer: number) => Element} */
+  const labelled = (name, counts, inner, outer) => {
     const label = name.length > 9 ? `${name.slice(0, 3)}…${name.slice(-5)}` : name;
-    return [
-      ...track(tones, inner, outer),
+    return svg(
+      "g",
+      {},
+      ...track(counts, cluster.partitions, inner, outer),
       svg("text", { class: "track", y: 5 - (inner + outer) / 2 }, label),
-    ];
+    );
   };
-  const dcs = cluster.dcs.length > 1 && cluster.dcs.length <= TRACKS_MAX ? cluster.dcs : [];
-  const tracks = dcs.flatMap((dc, index) => {
+  const counts = (selected ?? cluster).health;
+  const dcs = !selected && cluster.dcs.length > 1 && cluster.dcs.length <= TRACKS_MAX ? cluster.dcs : [];
+  const tracks = dcs.map((dc, index) => {
     const outer = INNER - 4 - index * TRACK;
-    return labelled(dc.name, dc.arcs, outer - TRACK + 4, outer, !selected || selected.dc === dc.name);
+    return labelled(dc.name, dc.health, outer - TRACK + 4, outer);
   });
   const worst = HEALTHS.filter(({ letter }) => cluster.health[letter]).at(-1);
   const [figure, caption] = selected
     ? [number(selected.replicas), "replicas on the member"]
     : [number(worst && cluster.health[worst.letter]), worst?.label.toLowerCase() ?? ""];
-  const perArc = cluster.partitions / cluster.arcs.length;
   const legend = HEALTHS.map(({ letter, tone, label }) => {
-    const count = cluster.health[letter] ?? 0;
+    const count = counts[letter] ?? 0;
     return html("li", { class: count === 0 && "zero" }, badge(tone, label), html("b", {}, number(count)));
   });
   return [
@@ -98,7 +104,7 @@ export function ring(cluster, selected) {
       svg(
         "svg",
         { viewBox: "-150 -150 300 300", role: "img", "aria-label": `The ring: ${figure} ${caption}` },
-        ...labelled("cluster", cluster.arcs, INNER, OUTER, true),
+        labelled(selected?.name ?? "cluster", counts, INNER, OUTER),
         ...tracks,
         svg("text", { class: "figure", y: 6 }, figure),
         svg("text", { y: 24 }, caption),
@@ -108,8 +114,7 @@ export function ring(cluster, selected) {
     html(
       "p",
       { class: "note" },
-      perArc > 1 ? `Each arc shows the worst of ${perArc} partitions. ` : "",
-      "Partitions run clockwise, and count with their worst keyspace. ",
+      "Partitions are grouped by the state of their worst keyspace. ",
       dcs.length > 0 &&
         "The counts are for the outer track; an inner one has only its data centre's replicas. ",
       "A replica that is being rebuilt is not up.",

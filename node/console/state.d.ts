@@ -4,8 +4,14 @@
 export type Health = "-" | "r" | "m" | "u" | "q" | "o";
 export type HealthCounts = Partial<Record<Health, number>>;
 
-/** Ascending upper bounds in seconds, with cumulative counts. `null` is infinity. */
-export type Histogram = [number | null, number][];
+/** One round of the whole cluster. Rates are per second. The latencies are `null` without requests. */
+export type Point = [
+  age_seconds: number,
+  requests: number,
+  errors: number,
+  p50_us: number | null,
+  p99_us: number | null,
+];
 
 export interface State {
   version: string;
@@ -15,13 +21,10 @@ export interface State {
   serves: boolean;
   /** Metrics of this node, without the prefix `anser_`. */
   totals: Record<string, number>;
-  /** By operation. */
-  latency: Record<string, Histogram>;
   refusals: Refusal[];
   actors: Actor[];
   view: {
     node: string;
-    requests: Record<"ok" | "invalid" | "refused" | "unknown", number>;
     rebuilding: number;
     wan_links: WanLink[];
     cluster: Cluster | null;
@@ -62,9 +65,9 @@ export interface Cluster {
   /** Unix time; `null` without a maintenance window. */
   maintenance_ends_at_ms: number | null;
   health: HealthCounts;
-  /** One `Health` letter per arc of the ring. */
-  arcs: string;
-  dcs: { name: string; arcs: string }[];
+  /** Only the replicas within each data centre count for its `health`. */
+  dcs: { name: string; health: HealthCounts }[];
+  traffic: Traffic;
   members: Member[];
   keyspaces: Keyspace[];
   moves: Moves | null;
@@ -82,6 +85,21 @@ export interface DeadMember {
   seconds: number;
   /** When its replicas are re-replicated, and what an operator can do. */
   healing: string;
+}
+
+export interface Traffic {
+  /** False while a member may run the previous release. The figures are then those of this node. */
+  is_exchanged: boolean;
+  round_seconds: number;
+  /** `null` until a collector has answered. */
+  now: {
+    /** The number of members in the sums. */
+    reporting: number;
+    total: Point;
+    operations: { name: string; requests: number; p99_us: number | null }[];
+  } | null;
+  /** At most an hour, oldest first. */
+  history: Point[];
 }
 
 /** A change of the cluster, without the names of operators and clients. */
@@ -132,13 +150,31 @@ export interface Member {
   replicas: number;
   incoming: number;
   outgoing: number;
-  /** Hexadecimal bytes with one bit per arc, lowest bit first. */
-  arcs: string;
+  /** The partitions of which it holds a replica. */
+  health: HealthCounts;
+  /** `null` if it has not connected since this node started. */
+  release: string | null;
+  /** `null` without a recent report. */
+  usage: MemberUsage | null;
   hints: number;
   lag_seconds: number;
   /** `null` if the member shares no partition with this node. */
   compared_seconds: number | null;
   rtt_seconds: number | null;
+}
+
+/** Rates are per second. */
+export interface MemberUsage {
+  requests: number;
+  errors: number;
+  cpu_cores: number | null;
+  cores: number;
+  resident_bytes: number | null;
+  memory_target_bytes: number;
+  stored_bytes: number;
+  disk_free_bytes: number;
+  /** 0 if it is unknown. */
+  disk_size_bytes: number;
 }
 
 export interface Condition {
@@ -165,7 +201,8 @@ export interface Keyspace {
   health: HealthCounts | null;
   /** At index `n`, the number of partitions with `n` live replicas. */
   live_replicas: number[] | null;
-  requests: number;
+  /** The sums over the reporting members; `null` until they arrive. Requests are per second. */
+  usage: { bytes: number; requests: number } | null;
 }
 
 export interface Moves {

@@ -1,9 +1,9 @@
 // The tables of members, keyspaces, events and actors.
 
-/** @import { Actor, Cluster, ClusterEvent, Keyspace, Member } from "./state.d.ts" */
+/** @import { Actor, Cluster, ClusterEvent, Keyspace, Member, MemberUsage } from "./state.d.ts" */
 /** @import { Child } from "./dom.js" */
 import { badge, html } from "./dom.js";
-import { byName, duration, HEALTHS, memberStatus, NONE, number } from "./format.js";
+import { byName, bytes, duration, HEALTHS, memberStatus, NONE, number, plural } from "./format.js";
 
 /**
  * A heading, the function that gives a row's cell, and the cells' class.
@@ -15,6 +15,8 @@ import { byName, duration, HEALTHS, memberStatus, NONE, number } from "./format.
 
 /** The rows shown until a table is expanded. */
 const ROWS_MAX = 20;
+/** The use of a disk or of the CPUs is highlighted beyond this part. Caches may fill the memory target. */
+const HIGH_USE = 0.9;
 /** Longer panic messages are cut. */
 const PANIC_CHARACTERS_MAX = 2000;
 
@@ -84,19 +86,82 @@ const liveReplicas = ({ live_replicas }) =>
     .join(", ") || NONE;
 
 /**
- * Lists the members that need attention first.
+ * The members that match the filter, with those that need attention first.
+ * @param {Cluster} cluster
+ * @param {string} filter
+ * @returns {Member[]}
+ */
+function memberRows(cluster, filter) {
+  /** @type {(member: Member) => number} */
+  const rank = (member) => ["bad", "warn", "busy", "good"].indexOf(memberStatus(member).tone);
+  /** @type {(member: Member) => string[]} */
+  const fields = (one) => [one.name, one.dc, one.zone, one.address ?? "", one.state, memberStatus(one).label];
+  return cluster.members
+    .filter((one) => matches(filter, fields(one)))
+    .sort((a, b) => rank(a) - rank(b) || byName(a, b));
+}
+
+/**
+ * A figure above a bar.
+ * @param {number} share The part of the bar that is filled.
+ * @param {number} high The share beyond which it is highlighted.
+ * @param {string} figure
+ * @param {string} note
+ * @returns {Child}
+ */
+const gauge = (share, high, figure, note) =>
+  html(
+    "div",
+    { class: `gauge ${share > high ? "warn" : "busy"}` },
+    `${figure} `,
+    html("small", {}, note),
+    html("progress", { value: share, "aria-hidden": "true" }),
+  );
+
+/** @type {(usage: MemberUsage) => Child} */
+const cpu = ({ cpu_cores: used, cores }) =>
+  used === null ? NONE : gauge(used / cores, HIGH_USE, used.toFixed(2), `of ${plural(cores, "core")}`);
+
+/** @type {(usage: MemberUsage) => Child} */
+const memory = ({ resident_bytes: used, memory_target_bytes: target }) =>
+  used === null ? NONE : gauge(used / target, 1, bytes(used), `of a target of ${bytes(target)}`);
+
+/** @type {(usage: MemberUsage) => Child} */
+const disk = ({ disk_free_bytes: free, disk_size_bytes: size }) =>
+  size === 0 ? NONE : gauge(1 - free / size, HIGH_USE, `${bytes(free)} free`, `of ${bytes(size)}`);
+
+/**
+ * The members' own reports.
+ * @param {Cluster} cluster
+ * @param {Options} options
+ * @returns {Child[]}
+ */
+export function resources(cluster, { filter, isExpanded }) {
+  /** @type {(cell: (usage: MemberUsage) => Child) => (member: Member) => Child} */
+  const reported = (cell) => (member) => member.usage ? cell(member.usage) : NONE;
+  /** @type {Column<Member>[]} */
+  const columns = [
+    ["Node", (one) => html("b", {}, one.name, one.is_self && html("small", {}, " this node"))],
+    ["State", (one) => badge(memberStatus(one).tone, memberStatus(one).label)],
+    ["Version", (one) => one.release ?? NONE],
+    ["Requests/s", reported((usage) => number(usage.requests)), "number"],
+    ["Errors/s", reported((usage) => number(usage.errors)), "number"],
+    ["Data", reported((usage) => bytes(usage.stored_bytes)), "number"],
+    ["Disk", reported(disk)],
+    ["CPU", reported(cpu)],
+    ["Memory", reported(memory)],
+  ];
+  return table("members", [["", columns]], memberRows(cluster, filter), isExpanded);
+}
+
+/**
+ * The members' places in the ring, and this node's links to them.
  * @param {Cluster} cluster
  * @param {Options} options
  * @returns {Child[]}
  */
 export function members(cluster, { filter, isExpanded }) {
-  /** @type {(member: Member) => number} */
-  const rank = (member) => ["bad", "warn", "busy", "good"].indexOf(memberStatus(member).tone);
-  const rows = cluster.members
-    .filter((one) =>
-      matches(filter, [one.name, one.dc, one.zone, one.address ?? "", one.state, memberStatus(one).label])
-    )
-    .sort((a, b) => rank(a) - rank(b) || byName(a, b));
+  const rows = memberRows(cluster, filter);
   /** @type {(member: Member) => string} */
   const moving = ({ incoming, outgoing }) =>
     [incoming && `+${number(incoming)}`, outgoing && `−${number(outgoing)}`].filter(Boolean).join(" ") ||
@@ -136,11 +201,10 @@ export function members(cluster, { filter, isExpanded }) {
 /**
  * Lists the keyspaces that need attention first.
  * @param {Cluster} cluster
- * @param {Map<string, number> | undefined} rates
  * @param {Options} options
  * @returns {Child[]}
  */
-export function keyspaces(cluster, rates, { filter, isExpanded }) {
+export function keyspaces(cluster, { filter, isExpanded }) {
   /** @type {(keyspace: Keyspace) => string} */
   const mode = (keyspace) => keyspace.is_linearizable ? "linearizable" : "available";
   /** @type {(keyspace: Keyspace) => number} */
@@ -155,8 +219,10 @@ export function keyspaces(cluster, rates, { filter, isExpanded }) {
     .filter((one) => matches(filter, [one.name, mode(one)]))
     .sort((a, b) => worst(b) - worst(a) || byName(a, b));
   /** @type {Column<Keyspace>[]} */
-  const ring = [
+  const columns = [
     ["Keyspace", (one) => html("b", {}, one.name)],
+    ["Size", (one) => bytes(one.usage?.bytes), "number"],
+    ["Requests/s", (one) => number(one.usage?.requests), "number"],
     ["Partitions", health],
     ["By live replicas", liveReplicas],
     ["Mode", mode],
@@ -170,9 +236,14 @@ export function keyspaces(cluster, rates, { filter, isExpanded }) {
     ["Feed", (one) => one.feed_ms === null ? NONE : duration(one.feed_ms / 1000), "number"],
     ["Options", (one) => Object.entries(one.options).map((option) => option.join("=")).join(" ") || NONE],
   ];
-  /** @type {Column<Keyspace>[]} */
-  const own = [["Requests/s", (one) => number(rates?.get(one.name)), "number"]];
-  return table("keyspaces", [["Cluster", ring], ["This node", own]], rows, isExpanded);
+  return [
+    ...table("keyspaces", [["", columns]], rows, isExpanded),
+    html(
+      "p",
+      { class: "note" },
+      "A size counts the replicas on the disks of the members that report. Recent writes count once they are flushed.",
+    ),
+  ];
 }
 
 /**

@@ -53,25 +53,30 @@ pub fn check_files(node: &TestNode) {
 
 /// Checks the state of three healthy nodes.
 pub fn check_healthy(cluster: &TestCluster) {
+    // Every node must show the put, although only one has coordinated it.
     cluster.anser(&["put", "secret-key", "secret-value"]).exits(0);
-    let has_puts = |state: &Value| state["latency"]["put"][17][1].as_f64().unwrap() > 0.0;
+    let is_complete = |state: &Value| {
+        let traffic = &state["view"]["cluster"]["traffic"];
+        let has_requests = |point: &Value| point[1].as_f64().unwrap() > 0.0;
+        traffic["now"]["reporting"] == 3 && traffic["history"].as_array().unwrap().iter().any(has_requests)
+    };
     let mut state = Value::Null;
-    wait_for("a node's console counts the put", SOON, || {
-        state = cluster.nodes.iter().map(|node| node.page(STATE)).find(has_puts).unwrap_or_default();
-        !state.is_null()
-    });
+    for node in &cluster.nodes {
+        state = state_when(node, "the console shows the put, and all members", is_complete);
+    }
     assert!(!state.to_string().contains("secret"), "{state}");
     assert_eq!((&state["not_ready"], &state["actors"][0]["state"]), (&Value::Null, &json!("up")), "{state}");
     assert!(state["totals"]["disk_free_bytes"].as_f64().unwrap() > 0.0, "{state}");
-    assert!(state["view"]["requests"]["ok"].as_u64().unwrap() > 0, "{state}");
 
     let ring = &state["view"]["cluster"];
-    assert_eq!((&ring["health"], &ring["arcs"]), (&json!({ "r": 256 }), &json!("r".repeat(256))));
+    assert_eq!(ring["health"], json!({ "r": 256 }));
     assert_eq!((&ring["moves"], &ring["blockers"]), (&Value::Null, &json!([])));
-    assert!(named(&ring["keyspaces"], "default")["requests"].as_u64().unwrap() > 0, "{ring}");
+    assert!(named(&ring["keyspaces"], "default")["usage"]["bytes"].is_u64(), "{ring}");
     for node in &cluster.nodes {
         let member = named(&ring["members"], &node.name);
-        assert_eq!((&member["replicas"], &member["arcs"]), (&json!(256), &json!("ff".repeat(32))));
+        assert_eq!((&member["replicas"], &member["health"]), (&json!(256), &ring["health"]));
+        assert_eq!(member["release"], env!("CARGO_PKG_VERSION"));
+        assert!(member["usage"]["disk_free_bytes"].as_u64().unwrap() > 0, "{member}");
         assert_eq!(member["is_self"], state["view"]["node"] == node.name.as_str());
     }
 
@@ -107,11 +112,8 @@ pub fn check_blocked(node: &TestNode, stranded: u64) {
     let dead = named(&ring["members"], "n4");
     assert_eq!([&dead["state"], &dead["role"]], ["dead", "replaced"]);
     assert_eq!([&dead["replicas"], &dead["outgoing"]], [&json!(stranded); 2]);
-    let bits = dead["arcs"].as_str().unwrap();
-    for (arc, letter) in ring["arcs"].as_str().unwrap().chars().enumerate() {
-        let byte = u8::from_str_radix(&bits[arc / 8 * 2..][..2], 16).unwrap();
-        assert_eq!(byte & (1 << (arc % 8)) != 0, letter == 'o', "arc {arc}: {ring}");
-    }
+    assert_eq!(dead["health"], json!({ "o": stranded }));
+    assert_eq!(dead["usage"], Value::Null);
 }
 
 /// Checks that `node` shows whether another member's disk is full.
@@ -124,11 +126,11 @@ pub fn check_full_disk(node: &TestNode, member: &str, is_full: bool) {
 
 /// Checks the state while only the last of three data centres, with one node each, is up.
 pub fn check_sites_down(node: &TestNode) {
-    let is_down = |state: &Value, dc: usize| state["view"]["cluster"]["dcs"][dc]["arcs"] == "o".repeat(256);
+    let is_down = |state: &Value, dc: usize| state["view"]["cluster"]["dcs"][dc]["health"]["o"] == 256;
     let state =
         state_when(node, "the console shows both sites down", |state| is_down(state, 0) && is_down(state, 1));
     let ring = &state["view"]["cluster"];
-    assert_eq!(ring["dcs"][2]["arcs"], "r".repeat(256));
+    assert_eq!(ring["dcs"][2]["health"], json!({ "r": 256 }));
     assert_eq!(named(&ring["keyspaces"], "default")["health"], json!({ "q": 256 }));
     assert!(ring["blockers"][0].as_str().unwrap().contains("no voting majority"), "{ring}");
     assert_eq!(ring["risks"][0]["kind"], "site_down", "{ring}");

@@ -125,6 +125,7 @@ const GAUGES: &[(&str, Labels)] = &[
     ("anser_index_bytes", &[("shard", &["0"])]),
     ("anser_sstables", &[("shard", &["0"])]),
     ("anser_table_bytes", &[("shard", &["0"])]),
+    ("anser_keyspace_bytes", &[("keyspace", &["default"])]),
     ("anser_stubs", &[("shard", &["0"])]),
     ("anser_expired_bytes", &[("shard", &["0"])]),
     ("anser_tombstone_gc_paused_seconds", &[("cause", &["member_down", "refused", "slow_link", "no_reply"])]),

@@ -334,6 +334,13 @@ pub enum Count {
         /// The size in bytes.
         bytes: u64,
     },
+    /// The size on disk of each keyspace in a shard's tables, reported when its SSTables change.
+    KeyspaceBytes {
+        /// The shard.
+        shard: u32,
+        /// The estimated size in bytes of each keyspace that has any.
+        bytes: Box<[(KeyspaceId, u64)]>,
+    },
     /// The expired data that a shard still stores.
     Expired {
         /// The shard.

@@ -1,5 +1,6 @@
 //! `anser keyspace`: creates, lists, alters and drops keyspaces.
 
+mod list;
 mod options;
 mod replication;
 
@@ -60,8 +61,13 @@ Address a key in the keyspace logs as logs/KEY.")]
         #[command(flatten)]
         client: ClientArgs,
     },
-    /// List all keyspaces
-    #[command(after_help = "Example:\n  anser keyspace list --json | jq '.[].name'")]
+    /// List all keyspaces, with their sizes
+    #[command(after_help = "\
+Example:
+  anser keyspace list --json | jq '.[] | {name, bytes}'
+
+A size is an estimate of the bytes on disk, over all replicas. Recent writes count once the nodes
+have flushed them from memory.")]
     List(ClientArgs),
     /// Show a keyspace's properties
     #[command(after_help = "Example:\n  anser keyspace show default")]
@@ -192,16 +198,7 @@ impl KeyspaceCommand {
                 let altered = client.run_as_operator(alter).await;
                 altered.map_err(|failure| failure.at("keyspace alter"))?.print(client.json)
             }
-            KeyspaceCommand::List(client) => {
-                let all =
-                    client.run(KeyspaceSpec::all).await.map_err(|failure| failure.at("keyspace list"))?;
-                match client.json {
-                    true => output::json(&all.iter().map(KeyspaceSpec::document).collect::<Vec<_>>()),
-                    false => {
-                        output::line(&all.iter().map(KeyspaceSpec::summary).collect::<Vec<_>>().join("\n"))
-                    }
-                }
-            }
+            KeyspaceCommand::List(client) => list::run(&client).await,
             KeyspaceCommand::Show { name, client } => {
                 let found = client.run(async |client| KeyspaceSpec::find(client, &name).await).await;
                 found.map_err(|failure| failure.at("keyspace show"))?.print(client.json)

@@ -10,6 +10,7 @@ mod page;
 mod probe;
 
 pub(crate) use connections::SharedApi;
+pub(crate) use console::series::latency;
 pub use issuer::serve_issuer_metrics;
 pub use page::serve_metrics_page;
 pub use probe::{get, get_within, status_of};

@@ -5,6 +5,7 @@
 mod channels;
 mod collections;
 mod gc_pause;
+mod keyspace_sizes;
 mod members;
 mod meter;
 mod names;
@@ -28,15 +29,11 @@ pub(crate) use rebalancing::RebalancingProgress;
 pub(crate) use timeline::TimelineMeter;
 pub use wan::SAMPLE_INTERVAL as WAN_SAMPLE_INTERVAL;
 
+use anser_proto::usage::LATENCY_BOUNDS_US;
 use anyhow::{Context, Result};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use std::time::Duration;
 
-/// Buckets for request and commit latency: 50 µs to 10 s.
-const SECONDS: [f64; 17] = [
-    0.000_05, 0.000_1, 0.000_2, 0.000_5, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0,
-    10.0,
-];
 /// Buckets for a stage of a put: 0.1 ms to 1 s.
 const STAGE_SECONDS: [f64; 8] = [0.000_1, 0.000_3, 0.001, 0.003, 0.01, 0.03, 0.1, 1.0];
 /// Buckets for one machine step: 0.5 µs to 0.1 s.
@@ -58,9 +55,10 @@ pub const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// `commit` identifies the build.
 pub fn install(commit: &'static str) -> Result<PrometheusHandle> {
     let full = |name: &str| Matcher::Full(name.to_owned());
+    let seconds = LATENCY_BOUNDS_US.map(|us| f64::from(us) / 1e6);
     let recorder = PrometheusBuilder::new()
-        .set_buckets_for_metric(full("anser_request_seconds"), &SECONDS)?
-        .set_buckets_for_metric(full("anser_commit_seconds"), &SECONDS)?
+        .set_buckets_for_metric(full("anser_request_seconds"), &seconds)?
+        .set_buckets_for_metric(full("anser_commit_seconds"), &seconds)?
         .set_buckets_for_metric(full("anser_put_stage_seconds"), &STAGE_SECONDS)?
         .set_buckets_for_metric(full("anser_actor_handle_seconds"), &STEP_SECONDS)?
         .set_buckets_for_metric(full("anser_actor_drain_seconds"), &HELD_SECONDS)?

@@ -16,6 +16,7 @@ mod network;
 mod rebuild_progress;
 mod status;
 mod switchboard;
+mod usage;
 
 pub use dead_members::describe_healing;
 pub use lifecycle::boot::run;

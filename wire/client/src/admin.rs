@@ -7,6 +7,7 @@ pub(crate) mod events;
 pub(crate) mod hints;
 pub(crate) mod holes;
 pub(crate) mod join_policies;
+pub(crate) mod keyspace_sizes;
 pub(crate) mod losses;
 pub(crate) mod maintenance;
 pub(crate) mod plan;

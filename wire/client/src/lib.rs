@@ -119,6 +119,7 @@ pub use admin::differences::Differences;
 pub use admin::hints::UndeliveredHints;
 #[doc(hidden)]
 pub use admin::holes::OpenHoles;
+pub use admin::keyspace_sizes::KeyspaceSizes;
 pub use admin::losses::Losses;
 pub use admin::plan::PlannedMember;
 pub use admin::repair::Repair;

@@ -293,6 +293,7 @@ fn is_granted(name: &str, request: &ClientRequest, access: &AccessList) -> bool 
         | ClientRequest::DescribeMaintenance
         | ClientRequest::DescribeFeeds
         | ClientRequest::DescribeOptions
+        | ClientRequest::DescribeKeyspaceSizes
         | ClientRequest::DescribeDeadMembers
         | ClientRequest::DescribeRecord => true,
     }

@@ -110,6 +110,9 @@ pub enum ClientRequest {
     /// Asks for the dead members. Addressed to membership, and answered by the node's monitoring. Needs
     /// [`crate::Capability::DeadMemberReports`].
     DescribeDeadMembers,
+    /// Asks for the size of each keyspace on the node. Addressed to membership, and answered by the node's
+    /// monitoring. Needs [`crate::Capability::UsageReports`].
+    DescribeKeyspaceSizes,
 }
 
 /// A request to write or delete a key.
@@ -235,6 +238,8 @@ pub enum Outcome {
     Options(Vec<(KeyspaceId, KeyspaceOptions)>),
     /// The reply to [`ClientRequest::DescribeDeadMembers`], sorted by name.
     DeadMembers(Vec<DeadMember>),
+    /// The reply to [`ClientRequest::DescribeKeyspaceSizes`]: the estimated bytes of each keyspace in tables.
+    KeyspaceSizes(Vec<(KeyspaceName, u64)>),
 }
 
 /// The reply to a write that met its consistency level.
@@ -394,6 +399,7 @@ impl ClientRequest {
             | ClientRequest::DescribeMaintenance
             | ClientRequest::DescribeFeeds
             | ClientRequest::DescribeOptions
+            | ClientRequest::DescribeKeyspaceSizes
             | ClientRequest::DescribeDeadMembers
             | ClientRequest::CatchUp(_)
             | ClientRequest::DescribeWanLinks
@@ -442,6 +448,7 @@ impl Outcome {
             Outcome::Groups(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::FeedRetentions(feeds) => size_of_val(feeds.as_slice()),
             Outcome::Options(options) => size_of_val(options.as_slice()),
+            Outcome::KeyspaceSizes(sizes) => size_of_val(sizes.as_slice()),
             Outcome::Executed(executed) => executed.payload_bytes(),
             Outcome::Modes(keyspaces) => size_of_val(keyspaces.as_slice()),
             Outcome::Get(get) => {

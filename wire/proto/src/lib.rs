@@ -40,6 +40,7 @@ pub mod risk;
 mod tests;
 mod traffic_class;
 pub mod types;
+pub mod usage;
 mod version;
 
 pub use address::{Address, Role};

@@ -25,3 +25,4 @@ pub(crate) mod samples;
 mod scan_samples;
 mod snapshot_samples;
 mod update;
+mod usage;

@@ -42,6 +42,17 @@ impl Body {
                 | sync::SyncReply::Cut(_)
                 | sync::SyncReply::Damage(_),
             ) => TrafficClass::Control,
+            // These go between any two members too, but grow with the numbers of keyspaces and members.
+            Body::Synced(sync::SyncReply::UsageReport(report))
+                if report.encoded_bytes_max() <= CONTROL_PAYLOAD_BYTES_MAX =>
+            {
+                TrafficClass::Control
+            }
+            Body::Synced(sync::SyncReply::UsageSummary(summary))
+                if summary.encoded_bytes_max() <= CONTROL_PAYLOAD_BYTES_MAX =>
+            {
+                TrafficClass::Control
+            }
             // Writes wait while a cut lasts, so it must wait neither behind data nor for a connection.
             Body::Replicate(_) if self.is_urgent() => TrafficClass::Control,
             Body::Replicated(ReplicaReply::Pin(PinReply::States(_))) => TrafficClass::Data,

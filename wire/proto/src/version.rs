@@ -90,6 +90,9 @@ pub enum Capability {
     DeferredCleanups,
     /// The accepted losses in a shard's replica status slot.
     StoredAcceptances,
+    /// The [usage](crate::usage) reports, and
+    /// [`ClientRequest::DescribeKeyspaceSizes`](crate::client::ClientRequest::DescribeKeyspaceSizes).
+    UsageReports,
     /// [`ClientRequest::DescribeDeadMembers`](crate::client::ClientRequest::DescribeDeadMembers).
     DeadMemberReports,
 }
@@ -108,6 +111,7 @@ impl Capability {
             Capability::DamageRecovery | Capability::Streams => Version::SIX,
             Capability::KeptReplies
             | Capability::StoredAcceptances
+            | Capability::UsageReports
             | Capability::DeadMemberReports
             | Capability::SpaceReports
             | Capability::KeyspaceOptions

@@ -121,7 +121,12 @@ impl Components {
                 return cx.refuse(from, Refusal::NotAllowed);
             }
             // The node's monitoring answers these. No machine knows the network's byte counts.
-            (ClientRequest::DescribeWanLinks | ClientRequest::DescribeDeadMembers, _) => {
+            (
+                ClientRequest::DescribeWanLinks
+                | ClientRequest::DescribeDeadMembers
+                | ClientRequest::DescribeKeyspaceSizes,
+                _,
+            ) => {
                 return cx.refuse(from, Refusal::NotServing);
             }
             (_, None) => Outcome::Failed(Failure::NotReady),

@@ -87,6 +87,7 @@ impl ShardReports {
             out.count(Count::TreeBytes { shard, bytes: wide(engine.tree_bytes()) });
             out.count(Count::IndexBytes { shard, bytes: wide(engine.index_bytes()) });
             out.count(Count::TableBytes { shard, bytes: engine.table_bytes() });
+            out.count(Count::KeyspaceBytes { shard, bytes: engine.keyspace_bytes().into_iter().collect() });
             let tables = engine.tables();
             out.count(Count::Tables { shard, tables: wide(tables.len()) });
             out.publish(Fact::TablesChanged { shard, tables, horizons: engine.horizons() });

@@ -4,7 +4,7 @@ use super::{Engine, TOMBSTONE_SEARCH_MAX};
 use crate::table::ExpiredData;
 use alloc::collections::BTreeMap;
 use anser_machine::{MemtableKey, TableId};
-use anser_model::KeyState;
+use anser_model::{KeyState, KeyspaceId};
 use bytes::Bytes;
 
 impl Engine {
@@ -39,6 +39,12 @@ impl Engine {
         let value_tables: BTreeMap<TableId, u64> =
             references.map(|reference| (reference.table, reference.table_bytes)).collect();
         tables.iter().map(|table| table.bytes).chain(value_tables.into_values()).sum()
+    }
+
+    /// Each keyspace's estimated part of [`Engine::table_bytes`]. It includes obsolete versions in SSTables,
+    /// but neither dropped trees nor the garbage in value tables.
+    pub fn keyspace_bytes(&self) -> BTreeMap<KeyspaceId, u64> {
+        self.tables.keyspace_bytes()
     }
 }
 

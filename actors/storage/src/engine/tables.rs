@@ -1,6 +1,7 @@
 //! The open SSTables of one shard, by partition group and newest first.
 
 mod runs;
+mod sizes;
 
 use crate::dropped_trees::DroppedTrees;
 use crate::merkle_deltas::{MerkleDeltas, count, end_of_tree, is_too_coarse, prefix_of};
@@ -10,8 +11,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{FeedHorizons, Lsn, PartitionGroup, StoredTable, TableId, TableSummary};
-use anser_model::PartitionId;
 use anser_model::merkle::{DEPTH_MAX, MerkleDelta, MerkleTree, TreeId};
+use anser_model::{KeyspaceId, PartitionId};
 use bytes::Bytes;
 use core::ops::RangeInclusive;
 use runs::arrange;
@@ -26,6 +27,8 @@ pub(super) struct OpenTable {
     summary: TableSummary,
     /// For each Merkle tree that it changes: the depth of the delta and the change in key count.
     trees: Vec<(TreeId, u8, i64)>,
+    /// The estimated bytes on disk of each tree that is not dropped, with those in value tables.
+    sizes: Vec<(TreeId, u64)>,
     /// Its deltas that are finer than their trees.
     pub deltas: MerkleDeltas,
     /// Its dropped trees.
@@ -64,6 +67,7 @@ impl OpenTable {
             return;
         }
         self.trees.retain(|(tree, ..)| !self.hidden.has(*tree));
+        self.sizes.retain(|(tree, _)| !self.hidden.has(*tree));
         self.deltas.retain(|tree, _| !self.hidden.has(tree));
         let values = self.table.references().trees.iter().filter(|(tree, _)| self.hidden.has(**tree));
         self.summary.dropped_values = values.map(|(_, bytes)| bytes).sum();
@@ -88,6 +92,7 @@ impl OpenTable {
             table: self.table.clone(),
             summary: self.summary.clone(),
             trees: Vec::new(),
+            sizes: Vec::new(),
             deltas: MerkleDeltas::default(),
             hidden: self.hidden.clone(),
             sequence_end: self.sequence_end,
@@ -140,6 +145,7 @@ impl Tables {
             let deltas = table.take_deltas();
             let tree = |(id, delta): (TreeId, &MerkleDelta)| (id, delta.depth(), delta.total().keys);
             let trees = deltas.iter().map(tree).collect();
+            let sizes = sizes::by_tree(&table, bytes, deltas.iter().map(|(tree, _)| tree));
             let summary = TableSummary {
                 id,
                 group,
@@ -157,8 +163,15 @@ impl Tables {
                 awaits_repair: false,
             };
             let table = Arc::new(table);
-            let mut open =
-                OpenTable { table, summary, trees, deltas, hidden: DroppedTrees::default(), sequence_end: 0 };
+            let mut open = OpenTable {
+                table,
+                summary,
+                trees,
+                sizes,
+                deltas,
+                hidden: DroppedTrees::default(),
+                sequence_end: 0,
+            };
             let hidden = DroppedTrees::of(hidden);
             open.drop_trees(hidden.iter(group).chain(dropped(group)));
             Ok((group, open))
@@ -288,6 +301,16 @@ impl Tables {
     /// The memory used by indexes and Bloom filters.
     pub fn index_bytes(&self) -> usize {
         self.groups.values().flatten().map(|open| open.table.index_bytes()).sum()
+    }
+
+    /// The estimated bytes on disk of each keyspace that has any.
+    pub fn keyspace_bytes(&self) -> BTreeMap<KeyspaceId, u64> {
+        let mut sums: BTreeMap<KeyspaceId, u64> = BTreeMap::new();
+        for (tree, bytes) in self.groups.values().flatten().flat_map(|open| &open.sizes) {
+            let sum = sums.entry(tree.keyspace).or_default();
+            *sum = sum.saturating_add(*bytes);
+        }
+        sums
     }
 
     /// The number of keys per tree in a group's SSTables.

@@ -1,10 +1,10 @@
 //! Serves the operator's console: the files in `node/console`, and the state document that they poll.
 //!
 //! Invariant: the document is built at most once per [`STATE_LIFETIME`] and by one thread at a time, however
-//! many browsers poll. Nothing is computed while none does. Deliberately absent: requests to other nodes, so
-//! the console also works during a network partition.
+//! many browsers poll. Deliberately absent: waiting for other nodes, so the console also works during a
+//! network partition.
 
-mod series;
+pub(super) mod series;
 
 use super::StatusSource;
 use axum::Router;
@@ -91,7 +91,6 @@ impl Console {
             "not_ready": self.view.ready().err(),
             "serves": self.view.serves().is_ok(),
             "totals": series::totals(&page),
-            "latency": series::latency(&page),
             "refusals": series::refusals(&page),
             "actors": self.view.actors(),
             "view": self.view.console(),

@@ -4,6 +4,7 @@
 use super::channels::ChannelMeter;
 use super::collections::CollectionMeter;
 use super::gc_pause::GcPauseAge;
+use super::keyspace_sizes::KeyspaceSizeMeter;
 use super::members;
 use super::pins::PinLog;
 use super::rebalancing::{Rebalancing, RebalancingProgress};
@@ -15,9 +16,9 @@ use super::risks::{self, RiskMeter};
 use super::updates::UpdateMeter;
 use super::wan::{self, WanTraffic};
 use anser_machine::{Count, Fact, Op, OutcomeKind, Peers, TicketEnd};
-use anser_model::ring::{Move, Record};
+use anser_model::ring::{Keyspace, Move, Record};
 use anser_model::{KeyspaceId, NodeId};
-use anser_proto::client::WanLinkReport;
+use anser_proto::client::{Failure, Outcome, WanLinkReport};
 use anser_quic::{ByteCounts, Rejection};
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,6 +56,7 @@ pub struct NodeMeter {
     sync_bytes: Counter,
     hints_delivered: Counter,
     shards: OnceLock<Shards>,
+    keyspace_sizes: KeyspaceSizeMeter,
     cluster: Mutex<ClusterState>,
     wan_traffic: Mutex<WanTraffic>,
     risks: Mutex<RiskMeter>,
@@ -129,6 +131,7 @@ impl NodeMeter {
             sync_bytes: counter!("anser_sync_bytes_total"),
             hints_delivered: counter!("anser_hints_delivered_total"),
             shards: OnceLock::new(),
+            keyspace_sizes: KeyspaceSizeMeter::default(),
             cluster: Mutex::default(),
             wan_traffic: Mutex::default(),
             risks: Mutex::new(RiskMeter::new()),
@@ -261,6 +264,7 @@ impl NodeMeter {
             Count::TableBytes { shard, bytes } => {
                 self.set_shard_gauge(shard, |shards| &shards.table_bytes, bytes)
             }
+            Count::KeyspaceBytes { shard, bytes } => self.keyspace_sizes.set(shard, bytes),
             Count::Expired { shard, stubs, bytes } => {
                 self.set_shard_gauge(shard, |shards| &shards.stubs, stubs);
                 self.set_shard_gauge(shard, |shards| &shards.expired_bytes, bytes);
@@ -289,8 +293,9 @@ impl NodeMeter {
         let cluster = self.cluster().clone();
         self.requests.of_keyspace(None).record("unknown");
         let Some(record) = &cluster.record else { return };
-        for keyspace in &record.keyspaces {
+        for (keyspace, bytes) in self.keyspace_bytes(record) {
             self.requests.of_keyspace(Some(keyspace.id)).record(keyspace.name.as_str());
+            gauge!("anser_keyspace_bytes", "keyspace" => keyspace.name.to_string()).set(bytes as f64);
         }
         for entry in record.roster.iter().filter(|entry| entry.member.node != self.me) {
             let pending = cluster.hints_pending.get(&entry.member.node).copied().unwrap_or(0);
@@ -325,10 +330,27 @@ impl NodeMeter {
         self.requests.of_keyspace(Some(keyspace)).total()
     }
 
-    /// The number of requests with each outcome. It falls when a keyspace is dropped.
-    pub(crate) fn requests_by_outcome(&self) -> BTreeMap<&'static str, u64> {
+    /// The numbers of all requests, and of those that were refused or ended as unknown. They fall when a
+    /// keyspace is dropped.
+    pub(crate) fn requests_and_errors(&self) -> (u64, u64) {
         let counts = self.requests.of_all_keyspaces();
-        OutcomeKind::ALL.map(|outcome| (outcome.name(), counts.with_outcome(outcome))).into()
+        (
+            counts.total(),
+            counts.with_outcome(OutcomeKind::Refused) + counts.with_outcome(OutcomeKind::Unknown),
+        )
+    }
+
+    /// The reply to a client that asks for the keyspaces' sizes.
+    pub(crate) fn describe_keyspace_sizes(&self) -> Outcome {
+        let Some(record) = self.cluster().record.clone() else { return Outcome::Failed(Failure::NotReady) };
+        let sizes = self.keyspace_bytes(&record).into_iter();
+        Outcome::KeyspaceSizes(sizes.map(|(keyspace, bytes)| (keyspace.name.clone(), bytes)).collect())
+    }
+
+    /// Each keyspace of the record, with its estimated size on this node.
+    pub(crate) fn keyspace_bytes<'a>(&self, record: &'a Record) -> Vec<(&'a Keyspace, u64)> {
+        let sums = self.keyspace_sizes.sums();
+        record.keyspaces.iter().map(|one| (one, sums.get(&one.id).copied().unwrap_or(0))).collect()
     }
 
     /// Samples the network's byte counts per peer.

@@ -151,6 +151,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_index_bytes", "Memory used by SSTable indexes and Bloom filters, in bytes"),
     ("anser_sstables", "SSTables on disk"),
     ("anser_table_bytes", "Bytes of the current SSTables and value tables"),
+    ("anser_keyspace_bytes", "Estimated bytes of a keyspace in this node's SSTables and value tables"),
     (
         "anser_snapshot_pins",
         "Pins that keep the data of a backup's snapshot readable, one per shard and backup",

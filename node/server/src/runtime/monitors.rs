@@ -9,4 +9,5 @@ pub(super) mod quarantine;
 pub(super) mod stalled_rebuild;
 pub(super) mod stuck_actors;
 pub(super) mod upgrade;
+pub(super) mod usage_reports;
 pub(super) mod wan_traffic;

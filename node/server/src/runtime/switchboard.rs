@@ -18,6 +18,7 @@ mod renewals;
 use super::actors::clock::NodeClock;
 use super::actors::registry::ActorRegistry;
 use super::dead_members::Observer;
+use super::usage::ClusterUsage;
 use crate::disk::{DiskHandle, FeedbackSink};
 use crate::metrics::{NodeMeter, TimelineMeter};
 use anser_gateway::stalls::StallDetector;
@@ -31,6 +32,7 @@ use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::certificate::CertificateReport;
 use anser_proto::client::{ClientReply, ClientRequest, Outcome};
 use anser_proto::hello::Hello;
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::risk::DeadMember;
 use anser_proto::{Body, Envelope, Refusal, Role, Version, take_messages};
@@ -63,6 +65,7 @@ pub(crate) struct Switchboard {
     renewals: Renewals,
     probes: LivenessProbes,
     meter: NodeMeter,
+    usage: ClusterUsage,
     timelines: TimelineMeter,
     /// `None` if the Redis gateway is off.
     gateway: Option<Arc<Mailboxes>>,
@@ -93,6 +96,7 @@ impl Switchboard {
             renewals: Renewals::default(),
             probes: LivenessProbes::default(),
             meter: NodeMeter::new(me),
+            usage: ClusterUsage::default(),
             timelines: TimelineMeter::new(),
             gateway,
             replace_after,
@@ -113,6 +117,10 @@ impl Switchboard {
 
     pub(crate) fn meter(&self) -> &NodeMeter {
         &self.meter
+    }
+
+    pub(crate) fn usage(&self) -> &ClusterUsage {
+        &self.usage
     }
 
     /// The age of the oldest disk call that has not returned.
@@ -216,16 +224,31 @@ impl Switchboard {
         observer.dead_members(&self.peers.facts())
     }
 
-    /// Replaces a request for the WAN links or the dead members with its reply, which the console also shows.
+    /// Replaces a request for figures of the whole node with its reply. The console also shows them.
     fn answer_from_meter(&self, envelope: &mut Envelope) {
         let outcome = match envelope.body {
             Body::Client(ClientRequest::DescribeWanLinks) => Outcome::WanLinks(self.meter.wan_links()),
             Body::Client(ClientRequest::DescribeDeadMembers) => Outcome::DeadMembers(self.dead_members()),
+            Body::Client(ClientRequest::DescribeKeyspaceSizes) => self.meter.describe_keyspace_sizes(),
             _ => return,
         };
         let clock = Hlc::from_ms(self.clock.now().wall_ms);
         std::mem::swap(&mut envelope.from, &mut envelope.to);
         envelope.body = Body::ClientReply(ClientReply { clock, outcome });
+    }
+
+    /// Removes the messages for the node's monitoring from a peer's batch, and records them.
+    fn deliver_to_monitoring(&self, batch: &mut Vec<Envelope>) {
+        let is_taken = |envelope: &mut Envelope| match envelope.body {
+            Body::Synced(SyncReply::UsageReport(_) | SyncReply::UsageSummary(_)) => true,
+            _ => probes::is_reply(envelope),
+        };
+        for envelope in batch.extract_if(.., is_taken) {
+            match envelope.body {
+                Body::Synced(notice) => self.usage.on_notice(self.clock.tick(), envelope.from.node, notice),
+                _ => self.probes.on_reply(&envelope),
+            }
+        }
     }
 
     /// Replaces a request about the certificate with its reply. No machine knows the certificates.
@@ -422,7 +445,7 @@ impl InboundSink for Switchboard {
         }
         if matches!(from, InboundOrigin::Node(_)) {
             self.offer_to_gateway(&mut batch);
-            self.probes.take_replies(&mut batch);
+            self.deliver_to_monitoring(&mut batch);
         }
         for envelope in &mut batch {
             self.answer_from_meter(envelope);

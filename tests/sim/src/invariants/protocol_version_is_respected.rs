@@ -2,6 +2,7 @@
 //! members are durably known to support it.
 
 use anser_proto::consensus::register::{RegisterAction, RegisterReply};
+use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, Version};
 
@@ -19,6 +20,7 @@ fn since(body: &Body) -> Version {
         Body::Replicated(
             ReplicaReply::Register(RegisterReply::VotedWithoutRoom { .. }) | ReplicaReply::Hidden,
         ) => Version::SEVEN,
+        Body::Synced(SyncReply::UsageReport(_) | SyncReply::UsageSummary(_)) => Version::SEVEN,
         _ => Version::OLDEST,
     }
 }

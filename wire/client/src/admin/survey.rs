@@ -3,9 +3,9 @@
 use crate::transport::peer::Peer;
 use crate::transport::shared::ClientCore;
 use anser_model::ring::NodeName;
-use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::drivers::retry::Attempt;
+use anser_proto::{Role, Version};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -41,15 +41,19 @@ pub(super) async fn ask(
     request: ClientRequest,
 ) -> Option<Outcome> {
     let peer = peer?;
-    let mut version = None;
-    for _ in 0..DIAL_WAITS_MAX {
-        if version.is_none() {
-            version = peer.version(&shared.endpoint).await;
-        }
-    }
-    version?;
+    version_of(shared, &peer).await?;
     match shared.send(&peer, role, request, REPLY_TIMEOUT).await {
         Attempt::Done(outcome) => Some(outcome),
         _ => None,
     }
+}
+
+/// Connects to a member, and returns the connection's protocol version. `None` if it cannot be reached.
+pub(super) async fn version_of(shared: &ClientCore, peer: &Arc<Peer>) -> Option<Version> {
+    for _ in 0..DIAL_WAITS_MAX {
+        if let Some(version) = peer.version(&shared.endpoint).await {
+            return Some(version);
+        }
+    }
+    None
 }

@@ -9,6 +9,7 @@ use crate::damage::DamageReport;
 use crate::quorum::catch_up::RelayedCatchUp;
 use crate::quorum::cut::CutReport;
 use crate::risk::{ExpiringClient, RiskReport};
+use crate::usage::{UsageReport, UsageSummary};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, NodeId, PartitionId, RingVersion};
@@ -180,6 +181,12 @@ pub enum SyncReply {
         /// The node has the writes that are older than this.
         age_us: u64,
     },
+    /// A member's figures for the console, sent to each collector. This and the next one need
+    /// [`crate::Capability::UsageReports`]. They are addressed to the syncer, and taken by the node's
+    /// monitoring.
+    UsageReport(Box<UsageReport>),
+    /// A collector's sum of the reports, sent to each member that has reported.
+    UsageSummary(Box<UsageSummary>),
 }
 
 /// The problems of a running member, which failure detection does not reveal. The default has none. Only
@@ -253,6 +260,8 @@ impl SyncReply {
             | SyncReply::ExpiringClients(_)
             | SyncReply::Cut(_)
             | SyncReply::Damage(_)
+            | SyncReply::UsageReport(_)
+            | SyncReply::UsageSummary(_)
             | SyncReply::Condition(_) => true,
             SyncReply::DifferingTrees { .. }
             | SyncReply::TreeRepaired { .. }

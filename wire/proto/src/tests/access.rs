@@ -194,6 +194,7 @@ fn client_rule(request: &ClientRequest) -> (Role, &'static [Identity]) {
         | ClientRequest::DescribeMaintenance
         | ClientRequest::DescribeFeeds
         | ClientRequest::DescribeOptions
+        | ClientRequest::DescribeKeyspaceSizes
         | ClientRequest::DescribeDeadMembers
         | ClientRequest::DescribeRecord => (Role::Membership, SESSIONS),
     }

@@ -476,6 +476,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::update::samples(),
         super::notices::samples(),
         super::event_samples::samples(),
+        super::usage::samples(),
         super::range_samples::ranges(),
         super::range_samples::watches(),
         super::channel_samples::samples(),

@@ -208,6 +208,32 @@ impl Dropping {
 }
 
 #[test]
+fn keyspace_sizes_follow_flushes_restarts_and_drops() {
+    let mut dropping = Dropping::new();
+    // The first keyspace has the trees 0 and 1, and the second one the trees 2 and 3.
+    for number in (0..3000).filter(|number| number % TREES < 2) {
+        dropping.write(number, 200);
+    }
+    for number in (0..600).filter(|number| (2..4).contains(&(number % TREES))) {
+        dropping.write(number, 200);
+    }
+    dropping.flush_all();
+    dropping.merge(0, usize::MAX);
+    let sizes = dropping.engine.keyspace_bytes();
+    let [large, small] = [1, 2].map(|id| sizes[&KeyspaceId(id)]);
+    assert_eq!(sizes.len(), 2);
+    // The true ratio is 5, and each end of a tree is known only to within a block.
+    assert!((3 * small..7 * small).contains(&large), "{sizes:?}");
+    let unassigned = dropping.engine.table_bytes() - large - small;
+    assert!(unassigned < small / 100, "{unassigned} bytes beside {sizes:?}");
+    dropping.crash();
+    assert_eq!(dropping.engine.keyspace_bytes(), sizes);
+
+    let _request = dropping.engine.drop_trees(Arc::new([tree(0), tree(1)].into()), Lsn(1200));
+    assert_eq!(dropping.engine.keyspace_bytes(), [(KeyspaceId(2), small)].into());
+}
+
+#[test]
 fn deltas_of_a_pruned_sstable_outlive_its_keys() {
     let mut dropping = Dropping::new();
     let of = |trees: &'static [u16]| (0..30).filter(|number| trees.contains(&(number % TREES)));

@@ -2,6 +2,7 @@
 //! Separate counters for the console would add work to every request.
 
 use anser_gateway::refusals::REASONS;
+use anser_proto::usage::{LatencyBuckets, OPERATIONS};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -57,17 +58,20 @@ pub(super) fn refusals(page: &str) -> Vec<Value> {
         .collect()
 }
 
-/// The latency histogram of each operation: ascending upper bounds in seconds, with cumulative counts. The
-/// last bound is `None`, for infinity.
-pub(super) fn latency(page: &str) -> BTreeMap<&str, Vec<(Option<f64>, f64)>> {
-    let mut histograms: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    for (_, labels, count) in samples(page).filter(|(name, ..)| *name == "request_seconds_bucket") {
-        if let Some((op, bound)) = label(labels, "op").zip(label(labels, "le")) {
-            let bound = bound.parse::<f64>().ok().filter(|bound| bound.is_finite());
-            histograms.entry(op).or_default().push((bound, count));
+/// The requests since the start in each latency bucket, for each of [`OPERATIONS`].
+pub(crate) fn latency(page: &str) -> [LatencyBuckets; OPERATIONS.len()] {
+    let buckets: Vec<_> = samples(page).filter(|(name, ..)| *name == "request_seconds_bucket").collect();
+    OPERATIONS.map(|op| {
+        let of_op = buckets.iter().filter(|(_, labels, _)| label(labels, "op") == Some(op));
+        let mut counts = LatencyBuckets::default();
+        // The page has ascending bounds, and cumulative counts.
+        let mut below = 0.0;
+        for (count, (_, _, cumulative)) in counts.iter_mut().zip(of_op) {
+            *count = (cumulative - below) as u64;
+            below = *cumulative;
         }
-    }
-    histograms
+        counts
+    })
 }
 
 #[cfg(test)]
@@ -89,7 +93,10 @@ mod tests {
     }
 
     #[test]
-    fn last_latency_bucket_has_no_bound() {
-        assert_eq!(latency(PAGE), BTreeMap::from([("get", vec![(Some(0.5), 4.0), (None, 6.0)])]));
+    fn latency_is_counted_by_operation_and_bucket() {
+        assert_eq!(OPERATIONS, anser_machine::Op::ALL.map(anser_machine::Op::name));
+        let [put, get, ..] = latency(PAGE);
+        assert_eq!(put, LatencyBuckets::default());
+        assert_eq!(get[..3], [4, 2, 0]);
     }
 }

@@ -13,7 +13,7 @@ use crate::runtime::actors::clock::NodeClock;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::monitors::{
     client_expiry, config_drift, disk_hang, disk_space, partial_cuts, quarantine, stalled_rebuild,
-    stuck_actors, upgrade, wan_traffic,
+    stuck_actors, upgrade, usage_reports, wan_traffic,
 };
 use crate::runtime::network::{certificates, enrolment, seeds, udp_buffers};
 use crate::runtime::status::console::ClusterOverview;
@@ -104,8 +104,8 @@ impl Node {
         let gateway = gateway.map(|gateway| gateway.serve(view.clone())).transpose()?;
         let listener = probes.stop().await?;
         let samples = tokio::spawn(metrics::run_upkeep(page.clone(), metrics::UPKEEP_INTERVAL));
-        let pages =
-            tokio::spawn(http::serve(listener, config.http_hosts.clone(), view.clone(), page, shared_api));
+        let hosts = config.http_hosts.clone();
+        let pages = tokio::spawn(http::serve(listener, hosts, view.clone(), page.clone(), shared_api));
         tracing::info!(
             node = identity.name, id = %identity.node, directory = %member.folder, quic = %config.quic,
             http = %config.http, request_threads = config.request_threads.size(), "node started"
@@ -126,6 +126,7 @@ impl Node {
         monitors.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
         monitors.spawn_local(client_expiry::watch(switchboard.clone()));
         monitors.spawn_local(upgrade::watch(switchboard.clone()));
+        monitors.spawn_local(usage_reports::watch(config.clone(), page, switchboard.clone()));
         monitors.spawn_local(wan_traffic::watch(switchboard.clone(), network.handle()));
         monitors.spawn_local(partial_cuts::watch(switchboard.clone(), network.handle()));
         monitors.spawn_local(own.clone().follow(identity.node, switchboard.clone()));

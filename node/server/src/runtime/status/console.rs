@@ -5,12 +5,13 @@
 
 mod health;
 mod survey;
+mod traffic;
 
 use super::cuts::PartialCuts;
 use super::damage::DiskDamage;
 use super::risks::{MemberRisks, Risk, RiskContext};
 use super::sites;
-use crate::metrics::{NodeMeter, PeerRepair, RebalancingProgress};
+use crate::metrics::{PeerRepair, RebalancingProgress};
 use crate::runtime::dead_members::describe_healing;
 use crate::runtime::events::public_events;
 use crate::runtime::facts::Facts;
@@ -29,7 +30,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use survey::{RingSurvey, letters};
+use survey::RingSurvey;
+use traffic::UsageRows;
 
 /// Builds the cluster's part of the console's document, and the metrics of the partitions' health.
 #[derive(Default)]
@@ -56,6 +58,9 @@ impl ClusterOverview {
         let reports = facts.risks.iter().filter(|(node, _)| liveness(&facts, me, node) != PeerState::Dead);
         let risks: BTreeMap<NodeId, MemberRisks> =
             reports.map(|(node, report)| (*node, MemberRisks::new(node, report, &context))).collect();
+        let now = switchboard.clock().tick();
+        let usage = switchboard.usage().watch(now);
+        let rows = UsageRows::new(&usage);
         let members = Members {
             me,
             address,
@@ -63,15 +68,15 @@ impl ClusterOverview {
             record,
             survey: &survey,
             risks: &risks,
+            usage: &rows,
             repairs: meter.peer_repairs(),
             rtts: switchboard.peers().network().into_iter().flat_map(|network| network.rtts()).collect(),
         };
         let reference = if facts.clocks.agreed { MAJORITY_CLOCK } else { "this node's" };
         let skews = facts.clocks.ahead_ms.iter();
         let skews = skews.map(|(node, ms)| describe_clock_skew(&facts.name_of(node), *ms, reference));
-        let dcs = survey.arcs_by_dc.iter();
-        let dcs = dcs.map(|(dc, arcs)| json!({ "name": dc.as_str(), "arcs": letters(arcs) }));
-        let keyspaces = record.keyspaces.iter().map(|one| keyspace(one, record, &survey, meter));
+        let dcs = survey.dcs.iter().map(|(dc, health)| json!({ "name": dc.as_str(), "health": health }));
+        let keyspaces = record.keyspaces.iter().map(|one| keyspace(one, record, &survey, &rows));
         let held = facts.held_healing.iter().cloned().map(Blocker::HealingHeld);
         let blockers = survey.blockers.iter().cloned().chain(held);
         let blockers = blockers.chain(facts.held_removals.iter().cloned().map(Blocker::RemovalHeld));
@@ -90,7 +95,7 @@ impl ClusterOverview {
             "events": public_events(record),
             "maintenance_ends_at_ms": record.maintenance.map(|window| window.ends_at_ms),
             "health": survey.partitions,
-            "arcs": letters(&survey.arcs),
+            "traffic": traffic::document(&usage, &facts, now),
             "dcs": dcs.collect::<Vec<_>>(),
             "members": record.roster.iter().map(|entry| members.describe(entry)).collect::<Vec<_>>(),
             "keyspaces": keyspaces.collect::<Vec<_>>(),
@@ -165,6 +170,7 @@ struct Members<'a> {
     record: &'a Record,
     survey: &'a RingSurvey,
     risks: &'a BTreeMap<NodeId, MemberRisks>,
+    usage: &'a UsageRows,
     repairs: BTreeMap<NodeId, PeerRepair>,
     rtts: BTreeMap<NodeId, Duration>,
 }
@@ -199,7 +205,9 @@ impl Members<'_> {
             "scrub_seconds": risks.and_then(MemberRisks::scrub_age_seconds),
             "is_voter": self.record.voters.iter().any(|voter| voter.node == node),
             "replicas": share.held, "incoming": share.incoming, "outgoing": share.outgoing,
-            "arcs": share.arcs(),
+            "health": share.partitions,
+            "release": self.usage.release(&node, self.facts),
+            "usage": self.usage.member(&node).filter(|_| state != PeerState::Dead),
             "hints": repair.hints, "lag_seconds": repair.lag_seconds,
             "compared_seconds": repair.since_comparison.as_ref().map(Duration::as_secs),
             "rtt_seconds": self.rtts.get(&node).map(Duration::as_secs_f64),
@@ -207,7 +215,7 @@ impl Members<'_> {
     }
 }
 
-fn keyspace(keyspace: &Keyspace, record: &Record, survey: &RingSurvey, meter: &NodeMeter) -> Value {
+fn keyspace(keyspace: &Keyspace, record: &Record, survey: &RingSurvey, usage: &UsageRows) -> Value {
     let replicas = match keyspace.replicas.setting() {
         Replicas::PerDc(count) => format!("{count} per data centre"),
         Replicas::Table(counts) => {
@@ -233,7 +241,7 @@ fn keyspace(keyspace: &Keyspace, record: &Record, survey: &RingSurvey, meter: &N
         "name": keyspace.name.as_str(), "is_linearizable": record.is_linearizable(keyspace.id),
         "replicas": replicas, "read": keyspace.read.to_string(), "write": keyspace.write.to_string(),
         "quorum": quorum, "conflicts": conflicts, "durability": durability, "ttl_ms": keyspace.ttl_ms,
-        "health": survey.profiles.get(&keyspace.replicas), "requests": meter.requests_to(keyspace.id),
+        "health": survey.profiles.get(&keyspace.replicas), "usage": usage.keyspace(keyspace.id),
         "live_replicas": survey.live_replicas.get(&keyspace.name),
         "feed_ms": record.feed_retention_ms(keyspace.id), "options": options,
     })

@@ -236,7 +236,7 @@ impl StatusSource for NodeView {
     fn console(&self) -> Value {
         let meter = self.switchboard.meter();
         json!({
-            "node": self.name, "requests": meter.requests_by_outcome(),
+            "node": self.name,
             "rebuilding": self.switchboard.peers().facts().copies().1,
             "wan_links": meter.wan_links().iter().map(wan_link).collect::<Vec<_>>(),
             "cluster": self.overview.document(&self.switchboard, self.address.now()),

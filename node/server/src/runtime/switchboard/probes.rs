@@ -86,23 +86,22 @@ impl LivenessProbes {
         }
     }
 
-    /// Removes the replies to probes from a peer's batch, and records them.
-    pub(super) fn take_replies(&self, batch: &mut Vec<Envelope>) {
-        let is_reply = |envelope: &mut Envelope| {
-            matches!(envelope.body, Body::Gossip(Gossip::QueryClockReply { .. }))
-                && envelope.to.slot == PROBE_SLOT
-        };
-        for reply in batch.extract_if(.., is_reply) {
-            // A member without a ring record has lost its data directory.
-            if reply.ring_version > RingVersion(0) {
-                self.lock().on_reply(reply.from.node, Tick(reply.op.seq));
-            }
+    /// Records a message for which [`is_reply`] holds.
+    pub(super) fn on_reply(&self, reply: &Envelope) {
+        // A member without a ring record has lost its data directory.
+        if reply.ring_version > RingVersion(0) {
+            self.lock().on_reply(reply.from.node, Tick(reply.op.seq));
         }
     }
 
     fn lock(&self) -> MutexGuard<'_, ProbeRounds> {
         self.rounds.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether a peer's message answers a probe.
+pub(super) fn is_reply(envelope: &Envelope) -> bool {
+    matches!(envelope.body, Body::Gossip(Gossip::QueryClockReply { .. })) && envelope.to.slot == PROBE_SLOT
 }
 
 fn probe(me: NodeId, node: NodeId, ring_version: RingVersion, now: Tick) -> Envelope {

@@ -9,11 +9,8 @@ use anser_proto::quorum::sync::MemberCondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The most arcs in the picture of the ring. With more partitions, an arc shows the worst of several.
-const ARCS_MAX: usize = 256;
-
-/// The health of each arc.
-type Arcs = Vec<Health>;
+/// The number of partitions in each state, by its letter.
+pub(super) type HealthCounts = BTreeMap<char, usize>;
 
 /// The members' problems, as they report them.
 pub(super) type ReportedConditions = Arc<BTreeMap<NodeId, Arc<MemberCondition>>>;
@@ -24,15 +21,16 @@ pub(super) struct MemberShare {
     pub(super) held: usize,
     pub(super) incoming: usize,
     pub(super) outgoing: usize,
-    /// One bit per arc in which it holds a replica; the first arc is the lowest bit of the first byte.
-    arcs: [u8; ARCS_MAX / 8],
+    /// The partitions of which it holds a replica, by their worst health.
+    pub(super) partitions: HealthCounts,
 }
 
-impl MemberShare {
-    /// The bits of the arcs, in hexadecimal.
-    pub(super) fn arcs(&self) -> String {
-        self.arcs.map(|byte| format!("{byte:02x}")).concat()
-    }
+/// One partition over all keyspaces.
+#[derive(Default)]
+struct PartitionSurvey {
+    worst: Health,
+    worst_by_dc: BTreeMap<DcName, Health>,
+    holders: BTreeSet<NodeId>,
 }
 
 /// The state of the ring while the members in `down` are down. A replica that is being rebuilt counts as
@@ -42,12 +40,11 @@ pub(super) struct RingSurvey {
     down: BTreeSet<NodeId>,
     conditions: ReportedConditions,
     /// The worst health of each partition over all keyspaces, counted by letter.
-    pub(super) partitions: BTreeMap<char, usize>,
+    pub(super) partitions: HealthCounts,
     /// The same for each replication setting.
-    pub(super) profiles: BTreeMap<Replicas, BTreeMap<char, usize>>,
-    pub(super) arcs: Arcs,
-    /// The arcs if only the replicas within one data centre count.
-    pub(super) arcs_by_dc: BTreeMap<DcName, Arcs>,
+    pub(super) profiles: BTreeMap<Replicas, HealthCounts>,
+    /// The same if only the replicas within one data centre count.
+    pub(super) dcs: BTreeMap<DcName, HealthCounts>,
     pub(super) shares: BTreeMap<NodeId, MemberShare>,
     pub(super) blockers: Vec<Blocker>,
     /// For each keyspace, at index `n`, the number of partitions with `n` live replicas.
@@ -60,12 +57,10 @@ impl RingSurvey {
         down: BTreeSet<NodeId>,
         conditions: ReportedConditions,
     ) -> RingSurvey {
-        let arcs = vec![Health::Absent; usize::from(record.partitions).min(ARCS_MAX)];
         let mut survey = RingSurvey {
             partitions: BTreeMap::new(),
             profiles: BTreeMap::new(),
-            arcs_by_dc: record.roster.iter().map(|entry| (entry.dc.clone(), arcs.clone())).collect(),
-            arcs,
+            dcs: record.roster.iter().map(|entry| (entry.dc.clone(), HealthCounts::new())).collect(),
             shares: BTreeMap::new(),
             blockers: record.blockers(|node| !down.contains(node)),
             live_replicas: BTreeMap::new(),
@@ -73,23 +68,13 @@ impl RingSurvey {
             down,
             conditions,
         };
-        let mut worst = vec![Health::Absent; usize::from(record.partitions)];
-        for profile in record.placement.profiles() {
-            let mut counts = BTreeMap::new();
-            for (partition, worst) in (0..record.partitions).map(PartitionId).zip(&mut worst) {
-                let health = survey.add_replica_set(&record, profile, partition);
-                *counts.entry(health.letter()).or_default() += 1;
-                *worst = health.max(*worst);
-            }
-            survey.profiles.insert(profile.clone(), counts);
+        for partition in (0..record.partitions).map(PartitionId) {
+            survey.add_partition(&record, partition);
         }
         for live in record.live_replicas(|node, partition| survey.is_up(node, partition)) {
             survey
                 .live_replicas
                 .extend(live.keyspaces.into_iter().map(|name| (name, live.partitions.clone())));
-        }
-        for health in worst {
-            *survey.partitions.entry(health.letter()).or_default() += 1;
         }
         survey
     }
@@ -113,8 +98,29 @@ impl RingSurvey {
             && !self.conditions.get(node).is_some_and(rebuilds)
     }
 
-    fn add_replica_set(&mut self, record: &Record, profile: &Replicas, partition: PartitionId) -> Health {
-        let arc = usize::from(partition.0) * self.arcs.len() / usize::from(record.partitions);
+    fn add_partition(&mut self, record: &Record, partition: PartitionId) {
+        let mut found = PartitionSurvey::default();
+        for profile in record.placement.profiles() {
+            let health = self.add_replica_set(record, profile, partition, &mut found);
+            count(self.profiles.entry(profile.clone()).or_default(), health);
+            found.worst = found.worst.max(health);
+        }
+        count(&mut self.partitions, found.worst);
+        for (dc, counts) in &mut self.dcs {
+            count(counts, found.worst_by_dc.get(dc).copied().unwrap_or_default());
+        }
+        for node in found.holders {
+            count(&mut self.shares.entry(node).or_default().partitions, found.worst);
+        }
+    }
+
+    fn add_replica_set(
+        &mut self,
+        record: &Record,
+        profile: &Replicas,
+        partition: PartitionId,
+        found: &mut PartitionSurvey,
+    ) -> Health {
         let held = record.placement.sites(profile, partition);
         let target = record.target.as_ref().map(|target| target.sites(profile, partition));
         let wanted = target.as_ref().unwrap_or(&held);
@@ -134,29 +140,20 @@ impl RingSurvey {
             share.held += usize::from(is_held);
             share.incoming += usize::from(!is_held);
             share.outgoing += usize::from(!is_wanted);
-            if let Some(byte) = share.arcs.get_mut(arc / 8) {
-                *byte |= u8::from(is_held) << (arc % 8);
+            if is_held {
+                found.holders.insert(site.node);
             }
         }
         for (dc, counts) in by_dc {
-            if let Some(arcs) = self.arcs_by_dc.get_mut(dc) {
-                worsen(arcs, arc, counts.health());
-            }
+            let worst = found.worst_by_dc.entry(dc.clone()).or_default();
+            *worst = counts.health().max(*worst);
         }
-        worsen(&mut self.arcs, arc, all.health());
         all.health()
     }
 }
 
-fn worsen(arcs: &mut [Health], arc: usize, health: Health) {
-    if let Some(worst) = arcs.get_mut(arc) {
-        *worst = health.max(*worst);
-    }
-}
-
-/// One letter per arc.
-pub(super) fn letters(arcs: &[Health]) -> String {
-    arcs.iter().map(|health| health.letter()).collect()
+fn count(counts: &mut HealthCounts, health: Health) {
+    *counts.entry(health.letter()).or_default() += 1;
 }
 
 #[cfg(test)]
@@ -201,17 +198,19 @@ mod tests {
         let survey = |down: &[NodeId]| {
             RingSurvey::new(record.clone(), down.iter().copied().collect(), conditions.clone())
         };
-        assert_eq!(letters(&survey(&[]).arcs), "ruur");
-        assert_eq!(letters(&survey(&[node(1)]).arcs), "uqqu");
+        assert_eq!(survey(&[]).partitions, [('r', 2), ('u', 2)].into());
+        assert_eq!(survey(&[node(1)]).partitions, [('u', 2), ('q', 2)].into());
         assert_eq!(survey(&[node(1)]).live_replicas[&KeyspaceName::default()], [0, 2, 2, 0]);
         assert!(!survey(&[]).is_of(&record, &BTreeSet::new(), &Arc::default()));
     }
 
     #[test]
-    fn large_ring_is_counted_exactly_and_drawn_with_few_arcs() {
+    fn large_ring_is_counted_exactly_for_each_track() {
         let survey = RingSurvey::new(record(1000, 8192), [node(0)].into(), Arc::default());
         let held = survey.shares[&node(0)].held;
         assert_eq!(survey.partitions, [('r', 8192 - held), ('u', held)].into());
-        assert_eq!((survey.arcs.len(), survey.shares.len()), (ARCS_MAX, 1000));
+        assert_eq!(survey.dcs[&DcName::new("dc1").unwrap()], survey.partitions);
+        assert_eq!(survey.shares[&node(0)].partitions, [('u', held)].into());
+        assert_eq!(survey.shares.len(), 1000);
     }
 }
