@@ -35,7 +35,7 @@ pub(crate) struct Locks<'a> {
     start_by: Instant,
     /// The time limit of each request.
     timeout: Duration,
-    _admitted: SemaphorePermit<'a>,
+    admitted: Option<SemaphorePermit<'a>>,
 }
 
 /// How the request of a transaction is sent.
@@ -91,10 +91,10 @@ impl Store {
         start_by: Instant,
     ) -> Result<Locks<'_>, StoreError> {
         self.check_transaction(&caller, &keyspace)?;
-        let _admitted = self.admit_transaction(start_by).await?;
+        let admitted = self.admit_transaction(start_by).await?;
         let driver = self.driver(self.stamp());
         let timeout = self.config().request_timeout;
-        Ok(Locks { store: self, caller, keyspace, driver, start_by, timeout, _admitted })
+        Ok(Locks { store: self, caller, keyspace, driver, start_by, timeout, admitted: Some(admitted) })
     }
 
     /// Waits until `start_by` for the admission of one transaction at a time.
@@ -221,13 +221,20 @@ impl Locks<'_> {
         commands: Vec<(Key, Command)>,
     ) -> Result<Vec<Reply>, RunEnding<StoreError>> {
         self.driver.stage(commands);
-        self.drive().await
+        self.drive(Persistence::after(self.start_by)).await
     }
 
-    /// Commits the run, or else returns how it ended.
-    pub(crate) async fn commit(&mut self) -> Result<(), RunEnding<StoreError>> {
+    /// Commits the run, or else returns how it ended. A commit in doubt is asked for while `is_awaited`.
+    pub(crate) async fn commit(
+        &mut self,
+        is_awaited: &dyn Fn() -> bool,
+    ) -> Result<(), RunEnding<StoreError>> {
         self.driver.commit(Vec::new());
-        match self.drive().await {
+        let persistence = Persistence { has_client: Some(is_awaited), ..Persistence::after(self.start_by) };
+        let mut admitted = self.admitted.take();
+        let ending = persistence.release_in_overtime(|| admitted = None, self.drive(persistence)).await;
+        self.admitted = admitted;
+        match ending {
             Err(RunEnding::Committed) => Ok(()),
             Err(ending) => Err(ending),
             Ok(_) => unreachable!("a commit ends its run"),
@@ -237,7 +244,7 @@ impl Locks<'_> {
     /// Releases the keys, unless the run has ended.
     pub(crate) async fn cancel(&mut self) {
         self.driver.cancel();
-        let _ended = self.drive().await;
+        let _ended = self.drive(Persistence::after(self.start_by)).await;
     }
 
     /// Begins another run if the last one may be repeated, and returns the pause before it. Otherwise returns
@@ -264,10 +271,12 @@ impl Locks<'_> {
         }
     }
 
-    async fn drive(&mut self) -> Result<Vec<Reply>, RunEnding<StoreError>> {
+    async fn drive(&mut self, persistence: Persistence<'_>) -> Result<Vec<Reply>, RunEnding<StoreError>> {
         loop {
             let results = match self.driver.step() {
-                Step::Send(parts) => join_all(parts.into_iter().map(|part| self.send(part))).await,
+                Step::Send(parts) => {
+                    join_all(parts.into_iter().map(|part| self.send(part, persistence))).await
+                }
                 Step::Staged(replies) => return Ok(replies),
                 Step::Ended(ending) => return Err(ending),
             };
@@ -275,10 +284,13 @@ impl Locks<'_> {
         }
     }
 
-    async fn send(&self, part: Part) -> Result<Vec<Reply>, PartError<StoreError>> {
+    async fn send(
+        &self,
+        part: Part,
+        persistence: Persistence<'_>,
+    ) -> Result<Vec<Reply>, PartError<StoreError>> {
         let timeout = self.driver.timeout(self.timeout);
-        let delivery =
-            PartDelivery { timeout, persistence: Persistence::after(self.start_by), is_move: false };
+        let delivery = PartDelivery { timeout, persistence, is_move: false };
         let executed = self.store.send_part(&self.caller, &self.keyspace, part, delivery).await?;
         Ok(executed.replies)
     }

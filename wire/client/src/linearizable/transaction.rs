@@ -43,7 +43,8 @@ impl<C: Codec> KeyspaceHandle<C> {
     /// never runs again after an unknown outcome.
     ///
     /// The timeout also applies to each request. If the future is dropped, the transaction still takes effect
-    /// on all its keys or on none.
+    /// on all its keys or on none. Unless a timeout is set, a transaction that deletes a key waits up to
+    /// [`TIMEOUT_MAX`](crate::TIMEOUT_MAX) for the outcome of a commit in doubt.
     ///
     /// ```no_run
     /// # async fn example(db: anser_client::Client) -> anser_client::Result<()> {

@@ -79,7 +79,7 @@ impl Repository {
         let mut newest: Option<(Generation, SavedAccess)> = None;
         let mut found = None;
         let mut recorded = None;
-        let mut successor = None;
+        let mut successor = (end < u64::MAX).then_some(end);
         for number in self.generations().await?.into_iter().rev().filter(|number| *number <= end) {
             let generation = self.generation(number).await?;
             if generation.segments.is_empty() {
@@ -89,7 +89,6 @@ impl Repository {
             if number == end {
                 let last = self.last_readable(&generation, drop).await?;
                 recorded = last.and_then(|last| last.progress.lineage?.access);
-                successor = Some(number);
                 continue;
             }
             if recorded.is_none() && successor.is_some_and(|successor| number + 1 < successor) {

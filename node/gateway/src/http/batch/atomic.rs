@@ -15,6 +15,7 @@ use crate::time_slice::TimeSlice;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
 use anser_proto::drivers::transaction::RunEnding;
+use std::collections::BTreeSet;
 use tokio::time::{Instant, sleep};
 
 /// Why a run has not committed.
@@ -85,7 +86,9 @@ impl Transaction<'_> {
             }
         }
         self.pace.check().map_err(Interruption::Failed)?;
-        locks.commit().await.map_err(Interruption::Ended)
+        // Its results may hold the only copy of a value. The request is dropped if its client leaves.
+        let is_patient = self.scope.timeout.is_none() && replaces_read_value(self.operations);
+        locks.commit(&|| is_patient && !self.pace.is_stopping()).await.map_err(Interruption::Ended)
     }
 
     fn command(&self, operation: &BatchOperation) -> (Key, Command) {
@@ -122,6 +125,19 @@ impl Transaction<'_> {
         let problem = if follows_write { problem.after_discarded_write() } else { problem };
         problem.at(failed.index)
     }
+}
+
+/// Whether an operation writes a key that an earlier one has read.
+fn replaces_read_value(operations: &[BatchOperation]) -> bool {
+    let mut read = BTreeSet::new();
+    for operation in operations {
+        if !operation.is_write() {
+            read.insert(&operation.key);
+        } else if read.contains(&operation.key) {
+            return true;
+        }
+    }
+    false
 }
 
 /// The number of operations that are staged together: as many as have at most `reads_max` gets.

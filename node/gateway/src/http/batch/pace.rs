@@ -32,12 +32,16 @@ impl<'a> Pace<'a> {
         Pace { scope, stopping, start_by, last_stall: scope.store.sockets().detector().last_end() }
     }
 
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.is_cancelled()
+    }
+
     /// Checks that a further step may start.
     pub fn check(&self) -> Result<(), Problem> {
         if self.scope.store.sockets().detector().last_end() != self.last_stall {
             return Err(stale_input::refusal());
         }
-        if self.stopping.is_cancelled() {
+        if self.is_stopping() {
             let detail = "this node is stopping; nothing was changed; use another node";
             return Err(Problem::new(Cause::NotServing, detail));
         }

@@ -25,6 +25,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 const VALUE_BYTES_MAX: usize = 1000;
@@ -90,6 +91,14 @@ fn is_commit(command: &Command) -> bool {
 }
 
 fn with_gateway(mode: Mode, test: impl AsyncFnOnce(Gateway<'_>)) {
+    with_coordinator(mode, coordinator, test);
+}
+
+fn with_coordinator(
+    mode: Mode,
+    coordinator: impl FnMut(&ClientRequest) -> Option<Body> + 'static,
+    test: impl AsyncFnOnce(Gateway<'_>),
+) {
     let config = Config { value_bytes_max: VALUE_BYTES_MAX, ..Config::default() };
     fake::run_with(config, coordinator, async |store, caller, fake| {
         let mut record = fake::record();
@@ -309,6 +318,24 @@ fn atomic_batch_commits_only_if_every_condition_holds() {
         assert_eq!(response["results"][1], json!({ "status": 200, "revision": "8" }));
         assert!(gateway.has_committed());
     });
+}
+
+#[test]
+fn atomic_batch_that_takes_a_value_outwaits_an_outage_during_its_commit() {
+    for (read_key, status) in [("job", None), ("other", Some(504))] {
+        let mut outage_end = None;
+        let failing = move |request: &ClientRequest| {
+            if matches!(request, ClientRequest::Execute(it) if it.request.commands.iter().any(is_commit)) {
+                outage_end.get_or_insert_with(|| Instant::now() + Duration::from_secs(60));
+            }
+            if outage_end.is_some_and(|end| Instant::now() < end) { None } else { coordinator(request) }
+        };
+        with_coordinator(Mode::Linearizable, failing, async |gateway| {
+            let batch = json!({ "atomic": true, "operations": [get(read_key), put("job")] });
+            let result = gateway.send(None, batch.to_string()).await;
+            assert_eq!(result.err().map(|problem| problem.status), status, "{read_key}");
+        });
+    }
 }
 
 proptest! {

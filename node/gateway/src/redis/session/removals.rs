@@ -136,9 +136,10 @@ impl Session {
                 || matches!(WriteKind::of(command), WriteKind::SetAddition | WriteKind::StreamAddition)
                 || matches!(command, Command::SortedSet(SortedSetCommand::Add { .. }))
         };
-        if self.removals.until.get().is_none() || !commands.iter().all(is_addition) {
+        let writes = || commands.iter().filter(|command| !command.is_read());
+        if self.removals.until.get().is_none() || writes().next().is_none() || !writes().all(is_addition) {
             Sequel::Nothing
-        } else if self.removals.holds_due_job.get() && commands.iter().all(is_push) {
+        } else if self.removals.holds_due_job.get() && writes().all(is_push) {
             Sequel::DueJobPush
         } else {
             Sequel::Addition

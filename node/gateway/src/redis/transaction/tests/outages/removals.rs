@@ -16,7 +16,8 @@ fn push_after_a_removal_outwaits_an_outage_and_runs_once() {
                 other.run("ZADD schedule 1 due").await;
                 poller.run(removal).await;
                 outage.begin(onset, 20);
-                send(poller, "LPUSH queue due\r\nSADD queues queue\r\n").await;
+                send(poller, "LPUSH queue due\r\nLLEN queue\r\nSADD queues queue\r\n").await;
+                assert_eq!(poller.read().await, Frame::Integer(1), "{removal}");
                 assert_eq!(poller.read().await, Frame::Integer(1), "{removal}");
                 assert_eq!(poller.read().await, Frame::Integer(1), "{removal}");
                 assert_eq!(other.run("LLEN queue").await, Frame::Integer(1), "{removal}");
