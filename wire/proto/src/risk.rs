@@ -253,4 +253,6 @@ pub enum HealingOutlook {
     NoVotingMajority,
     /// Its whole data centre is down.
     SiteDown,
+    /// It holds replicas of partitions that have none on a live member. Those cannot be re-replicated.
+    LastReplicas,
 }

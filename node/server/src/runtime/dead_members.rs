@@ -3,17 +3,19 @@
 //!
 //! Nothing is decided here. Membership times the replacement itself, from the same changes of liveness.
 //! Invariant (I-227): the removal of a member is not advised while its whole data centre is down.
+//! Nor is it advised if the member holds the last replicas of a partition.
 
 #[cfg(test)]
 mod tests;
 
 use super::facts::Facts;
 use super::messages::age;
-use anser_model::NodeId;
 use anser_model::ring::{Guard, HeldHealing, Liveness, MemberState, Record, RosterEntry};
+use anser_model::{NodeId, PartitionId};
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::risk::{DeadMember, HealingOutlook};
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 /// This node, at the time of a report.
@@ -39,6 +41,7 @@ impl Observer {
         let has_majority =
             2 * record.voters.iter().filter(|voter| is_up(&voter.node)).count() > record.voters.len();
         let replicas = record.placement.replica_counts();
+        let irreplaceable = holders_of_last_replicas(record, is_up);
         let foreseen = self.foreseen_guards(record, facts);
         let describe = |entry: &RosterEntry| {
             let node = &entry.member.node;
@@ -52,6 +55,8 @@ impl Observer {
                 HealingOutlook::Finished
             } else if !has_majority {
                 HealingOutlook::NoVotingMajority
+            } else if irreplaceable.contains(node) {
+                HealingOutlook::LastReplicas
             } else if !is_serving {
                 HealingOutlook::Started
             } else {
@@ -96,6 +101,28 @@ impl Observer {
     }
 }
 
+/// The members with a replica of a partition that has none on a live member, in any keyspace.
+fn holders_of_last_replicas(record: &Record, is_up: impl Fn(&NodeId) -> bool) -> BTreeSet<NodeId> {
+    let is_live = |node: &NodeId| is_up(node) && record.entry(node).is_some();
+    let mut profiles = Vec::new();
+    for keyspace in record.keyspaces.iter() {
+        if !profiles.contains(&&keyspace.replicas) {
+            profiles.push(&keyspace.replicas);
+        }
+    }
+    let mut holders = BTreeSet::new();
+    for profile in profiles {
+        for partition in (0..record.partitions).map(PartitionId) {
+            // An incoming replica does not count: it is incomplete until its move has finished.
+            let nodes = || record.placement.replicas(profile, partition).map(|replica| replica.node);
+            if !nodes().any(|node| is_live(&node)) {
+                holders.extend(nodes());
+            }
+        }
+    }
+    holders
+}
+
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -129,6 +156,10 @@ pub fn describe_healing(dead: &DeadMember) -> String {
             "re-replication needs a voting majority; check the network, and start the nodes".to_owned()
         }
         HealingOutlook::SiteDown => "nothing is re-replicated while its whole data centre is down".to_owned(),
+        HealingOutlook::LastReplicas => format!(
+            "it holds the last replicas of some partitions, which cannot be re-replicated; start it or, if it is \
+             permanently lost, see what its removal would destroy with `anser cluster plan remove-dead={name}`"
+        ),
         _ => "re-replication is held back".to_owned(),
     }
 }

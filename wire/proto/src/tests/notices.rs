@@ -75,6 +75,7 @@ fn dead_members() -> Vec<DeadMember> {
         HealingOutlook::Held(Guard::TooFewNodes),
         HealingOutlook::NoVotingMajority,
         HealingOutlook::SiteDown,
+        HealingOutlook::LastReplicas,
     ];
     outlooks.map(|healing| DeadMember::new(NodeName::new("n1").unwrap(), 12, 5, healing)).into()
 }

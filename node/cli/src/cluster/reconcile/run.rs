@@ -341,7 +341,8 @@ impl<'a> Reconciliation<'a> {
                 FailureKind::Unavailable,
                 format!(
                     "node {name} is down and cannot transfer its replicas; start it or, if it is permanently \
-                     lost, run `anser cluster remove {name} --dead`"
+                     lost, check for data loss with `anser cluster plan remove-dead={name}` and run \
+                     `anser cluster remove {name} --dead`"
                 ),
             ));
         }

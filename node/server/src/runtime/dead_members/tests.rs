@@ -2,8 +2,10 @@
 
 use super::*;
 use anser_machine::PeerView;
-use anser_model::ring::{Change, ChangeId, ClusterSpec, DcName, MoveProgress, NodeName, Weight, ZoneName};
-use anser_model::{ClusterId, DirectoryId, Member};
+use anser_model::ring::{
+    Change, ChangeId, ClusterSpec, DcName, MoveProgress, NodeName, Properties, Replicas, Weight, ZoneName,
+};
+use anser_model::{ClusterId, DirectoryId, KeyspaceName, Member};
 use std::sync::Arc;
 
 const WALL_MS: u64 = 1_800_000_000_000;
@@ -104,6 +106,37 @@ fn outlook_follows_the_cluster_and_advises_only_commands_that_it_accepts() {
         assert_eq!(member.healing, outlook);
         assert_eq!(describe_healing(&member).split('`').nth(1), command, "{outlook:?}");
     }
+}
+
+#[test]
+fn removal_of_the_last_replicas_is_not_advised() {
+    let with_cache = |members: usize, replicas| {
+        let name = KeyspaceName::new("cache").unwrap();
+        let properties = Properties { replicas: Some(Replicas::PerDc(replicas)), ..Properties::default() };
+        let change = Change::CreateKeyspace { name, properties };
+        cluster(&vec!["a"; members]).next(ChangeId(1), &change).unwrap().unwrap()
+    };
+    let hour = Some(60 * MINUTE);
+    let replaced = with_cache(4, 1).with_transitions(&[(node(2), MemberState::Replaced)]).unwrap();
+    for record in [with_cache(4, 1), with_cache(3, 1), replaced] {
+        for replace_after in [hour, None] {
+            let member = first_dead(&record, &[2], replace_after);
+            assert_eq!(member.healing, HealingOutlook::LastReplicas);
+            assert_eq!(
+                describe_healing(&member).split('`').nth(1),
+                Some("anser cluster plan remove-dead=n2")
+            );
+        }
+    }
+    let outlook = first_dead(&with_cache(4, 2), &[2], hour).healing;
+    assert_eq!(outlook, HealingOutlook::Scheduled { in_ms: 3_000_000 });
+}
+
+#[test]
+fn members_that_are_down_together_can_hold_the_last_replicas() {
+    let record = cluster(&["a"; 4]);
+    assert!(holders_of_last_replicas(&record, |id| *id == node(0) || *id == node(1)).is_empty());
+    assert_eq!(holders_of_last_replicas(&record, |id| *id == node(0)), [1, 2, 3].map(node).into());
 }
 
 #[test]
