@@ -115,6 +115,9 @@ fn renewal_keeps_the_hosts_of_a_node_unless_others_are_given() {
     assert_ne!(read(&site, "db.gateway.pem"), first);
     assert_eq!(hosts(&site, "db.pem"), ["db.site", "127.0.0.1"]);
     assert_eq!(hosts(&site, "db.gateway.pem"), ["db.site", "127.0.0.1", "db.example.com"]);
+    anser(&site, "certs renew db --host new.example.com");
+    assert_eq!(hosts(&site, "db.pem"), ["db.site", "127.0.0.1"]);
+    assert_eq!(hosts(&site, "db.gateway.pem"), ["db.site", "127.0.0.1", "new.example.com"]);
     anser(&site, "certs renew db --host 127.0.0.2");
     for file in ["db.pem", "db.gateway.pem"] {
         assert_eq!(hosts(&site, file), ["db.site", "127.0.0.2"]);
@@ -141,6 +144,16 @@ fn certificates_of_a_cluster_name_the_addresses_of_its_members() {
         assert_ne!(read(&site, file), before, "{file} is renewed");
     }
     assert_eq!(hosts(&site, "certs/n1.gateway.pem"), ["n1.shop", "127.0.0.1", "db.example.com"]);
+}
+
+#[test]
+fn former_address_of_a_member_leaves_both_certificates() {
+    let site = Site::new(1);
+    let line = "certs cluster --cluster shop --dir certs";
+    anser(&site, &format!("{line} --member n1=127.0.0.1:7400 --host db.example.com,127.0.0.9"));
+    anser(&site, &format!("{line} --member n1=127.0.0.2:7400"));
+    assert_eq!(hosts(&site, "certs/n1.pem"), ["n1.shop", "127.0.0.2"]);
+    assert_eq!(hosts(&site, "certs/n1.gateway.pem"), ["n1.shop", "127.0.0.2", "db.example.com", "127.0.0.9"]);
 }
 
 #[test]

@@ -145,9 +145,24 @@ impl ClusterCerts {
         Ok(())
     }
 
-    /// The hosts in the certificate of a node's gateways, if it has one.
+    /// Gives a node a new key. The certificate of its gateways keeps its hosts.
+    pub fn replace_key(&mut self, name: &str, days: u32) -> Result<()> {
+        let hosts = self.gateway_hosts(name);
+        self.forget(name);
+        self.issue(Kind::Node, name, days)?;
+        self.issue_gateway(name, &hosts)
+    }
+
+    /// The hosts in the certificate of a node's gateways, if it has one. The node's own IP addresses are left
+    /// out, since each new certificate takes the current ones from the node's.
     pub fn gateway_hosts(&self, name: &str) -> Vec<CertifiedHost> {
-        self.leaves.get(&format!("{name}.{GATEWAY_EXTENSION}")).map(|text| hosts_of(text)).unwrap_or_default()
+        let hosts_in = |extension: &str| {
+            self.leaves.get(&format!("{name}.{extension}")).map(|text| hosts_of(text)).unwrap_or_default()
+        };
+        let own = hosts_in("pem");
+        let mut hosts = hosts_in(GATEWAY_EXTENSION);
+        hosts.retain(|host| host.address().is_none() || !own.contains(host));
+        hosts
     }
 
     /// Issues the certificate of a node's gateways for these hosts. Without any, renews an existing one.
@@ -280,6 +295,19 @@ mod tests {
         let mut empty_key = without(&first, &["n1.pem"]);
         empty_key.insert("n1.key".to_owned(), String::new());
         assert!(run(empty_key).unwrap()["n1.key"].contains("PRIVATE KEY"));
+    }
+
+    #[test]
+    fn replaced_key_keeps_the_hosts_of_its_gateways() {
+        let mut authority = ClusterCerts::open("shop", run(CertFiles::new()).unwrap()).unwrap();
+        authority.name_address("n1", Some([127, 0, 0, 1].into())).unwrap();
+        authority.issue_gateway("n1", &["db.example.com".parse().unwrap()]).unwrap();
+        let before = authority.files();
+        authority.replace_key("n1", 1).unwrap();
+        let after = authority.files();
+        assert_ne!(after["n1.key"], before["n1.key"]);
+        let hosts: Vec<String> = hosts_of(&after["n1.gateway.pem"]).iter().map(ToString::to_string).collect();
+        assert_eq!(hosts, ["n1.shop", "db.example.com"]);
     }
 
     #[test]

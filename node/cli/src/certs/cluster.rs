@@ -222,9 +222,10 @@ impl ClusterArgs {
     /// Makes a member's certificates name its address and the further hosts.
     fn name_hosts(&self, authority: &mut ClusterCerts, name: &str, address: &HostPort) -> Result<()> {
         let own = CertifiedHost::of(address);
-        authority.name_address(name, own.as_ref().and_then(CertifiedHost::address))?;
+        // First, while the node's certificate still identifies its former address.
         let mut hosts =
             if self.hosts.is_empty() { authority.gateway_hosts(name) } else { self.hosts.clone() };
+        authority.name_address(name, own.as_ref().and_then(CertifiedHost::address))?;
         // The Helm chart has a setting for its gateways' certificate, and a Secret has a size limit.
         hosts.extend(own.filter(|host| host.address().is_none() && self.from.is_none()));
         authority.issue_gateway(name, &hosts)
@@ -248,8 +249,7 @@ impl ClusterArgs {
         let mut replaced = Vec::new();
         for (name, _) in &self.members {
             if authority.credentials(name, name).values().any(|text| removed.has(text)) {
-                authority.forget(name);
-                authority.issue(Kind::Node, name, self.days).with_context(|| format!("node {name}"))?;
+                authority.replace_key(name, self.days).with_context(|| format!("node {name}"))?;
                 replaced.push(name.clone());
             }
         }

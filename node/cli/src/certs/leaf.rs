@@ -59,7 +59,8 @@ pub struct UserLeafArgs {
 pub struct RenewalArgs {
     #[command(flatten)]
     leaf: LeafArgs,
-    /// For a node: replace its hosts with these, as in `anser certs node`; repeatable
+    /// For a node: replace its hosts with these, as in `anser certs node`; repeatable. Unless one is an IP
+    /// address, the node keeps its own
     #[arg(long = "host", value_name = "HOST", value_delimiter = ',')]
     hosts: Vec<CertifiedHost>,
     /// For a client or operator: also write the profile NAME.toml, with this HOST:PORT; repeatable
@@ -123,12 +124,12 @@ impl RenewalArgs {
     }
 }
 
-/// Makes a node's certificate name the IP addresses among `hosts`. Without any host, it stays as it is.
+/// Makes a node's certificate name the IP addresses among `hosts`. Without any, it stays as it is.
 fn with_addresses(ca: &PemPair, certificate: String, hosts: &[CertifiedHost]) -> Result<String> {
-    if hosts.is_empty() {
+    let addresses: Vec<IpAddr> = hosts.iter().filter_map(CertifiedHost::address).collect();
+    if addresses.is_empty() {
         return Ok(certificate);
     }
-    let addresses: Vec<IpAddr> = hosts.iter().filter_map(CertifiedHost::address).collect();
     Ok(certify_addresses(ca, &certificate, &addresses)?)
 }
 
