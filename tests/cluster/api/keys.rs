@@ -21,6 +21,7 @@ fn api_serves_the_whole_data_model() {
     weak_and_listed_tags_are_conditions(http);
     expiry_is_read_and_kept(&cluster, http);
     repeats::repeat_gets_the_first_result(&cluster);
+    repeats::forgotten_repeat_is_not_applied_again(&cluster);
     repeats::repeat_adds_no_sibling(&cluster);
     bad_input_changes_nothing(http);
     pages_equal_the_lines_of_the_command(&cluster, http);

@@ -2,6 +2,8 @@
 
 use anser_testkit::TestCluster;
 use anser_testkit::api_client::Http;
+use serde_json::json;
+use std::time::Instant;
 
 const IDEMPOTENT: &str = "Idempotency-Key: \"one\"";
 
@@ -27,6 +29,35 @@ pub fn repeat_gets_the_first_result(cluster: &TestCluster) {
     first.put("kv/bank/debit0", &[], b"later").expect(200);
     second.call("DELETE /v1/kv/bank/debit0", &[IDEMPOTENT], b"").expect(200);
     assert_eq!(second.get("kv/bank/debit0").body, b"later", "the repeat undoes nothing");
+}
+
+/// Needs the linearizable keyspace `bank`.
+pub fn forgotten_repeat_is_not_applied_again(cluster: &TestCluster) {
+    const PATH: &str = "kv/bank/busy?timeout=30s";
+    let [mut first, mut second] = [0, 1].map(|node| Http::open(cluster.nodes[node].http));
+    let batch = json!({ "operations": [{ "op": "put", "key": "busy", "value": "batch" }] }).to_string();
+    let post = |http: &mut Http, headers: &[&str]| {
+        http.call("POST /v1/batch/bank?timeout=30s", headers, batch.as_bytes()).expect(200).json()
+    };
+    let started = Instant::now();
+    let age = || format!("Anser-Repeat-Age-Ms: {}", started.elapsed().as_millis());
+    // A repeat is applied if its first attempt has not arrived, and recognized if it has.
+    second.put("kv/bank/idle", &[IDEMPOTENT, &age()], b"once").expect(200);
+    let applied = first.put(PATH, &[IDEMPOTENT], b"once").expect(200);
+    assert_eq!(second.put(PATH, &[IDEMPOTENT, &age()], b"once").expect(200).body, applied.body);
+    post(&mut first, &[IDEMPOTENT]);
+    first.call(&format!("DELETE /v1/{PATH}"), &[IDEMPOTENT], b"").expect(200);
+
+    for _ in 0..140 {
+        first.put(PATH, &[], b"later").expect(200);
+    }
+    second.put(PATH, &[IDEMPOTENT, &age()], b"once").expect(504);
+    second.call(&format!("DELETE /v1/{PATH}"), &[IDEMPOTENT, &age()], b"").expect(504);
+    assert_eq!(post(&mut second, &[IDEMPOTENT, &age()])["results"][0]["status"], 504);
+    second.put(PATH, &[&age()], b"once").refused(400, "Idempotency-Key");
+    second.put(PATH, &[IDEMPOTENT, "Anser-Repeat-Age-Ms: 1s"], b"once").refused(400, "milliseconds");
+    assert_eq!(second.get(PATH).body, b"later");
+    second.put(PATH, &[IDEMPOTENT], b"once").expect(200);
 }
 
 pub fn repeat_adds_no_sibling(cluster: &TestCluster) {

@@ -14,7 +14,7 @@ use crate::auth::Caller;
 use crate::cause::Cause;
 use crate::store::{Scope, Store, StoreError};
 use anser_model::ring::Permission;
-use anser_model::{Key, KeyspaceName, Level};
+use anser_model::{Hlc, Key, KeyspaceName, Level};
 use anser_proto::drivers::retry::TIMEOUT_MAX;
 use axum::body::Body;
 use axum::extract::Request;
@@ -24,6 +24,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
+
+pub(super) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+/// The age of a repeat's first attempt. It is not a time, so that the client's clock does not matter.
+static REPEAT_AGE: HeaderName = HeaderName::from_static("anser-repeat-age-ms");
+/// Covers a repeat's way to this node, and how far its clock is ahead of the first attempt's node.
+const REPEAT_MARGIN_MS: u64 = 1000;
 
 /// The API on one thread. Its buffers and its meter belong to the whole node.
 pub(super) struct HttpApi {
@@ -66,6 +72,8 @@ impl ApiCall {
     pub async fn begin(session: HttpSession, request: Request) -> Result<ApiCall, Problem> {
         let (head, body) = request.into_parts();
         let store = session.api.store.clone();
+        // Before any wait, which the age would not include.
+        let first_attempt = first_attempt(&head.headers, || store.now_ms())?;
         let last_stall = store.sockets().detector().last_end();
         let caller = session.authenticate(&head.headers).await?;
         // A password may have waited for its verification.
@@ -91,7 +99,7 @@ impl ApiCall {
         let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
         let level = query.parsed("consistency", str::parse::<Level>)?;
         let timeout = query.duration("timeout", TIMEOUT_MAX)?;
-        let scope = Scope { store, caller, keyspace, level, timeout };
+        let scope = Scope { store, caller, keyspace, level, timeout, first_attempt };
         Ok(ApiCall { api: session.api, scope, query, headers: head.headers, body, key })
     }
 
@@ -120,6 +128,19 @@ impl HttpSession {
         let caller = Box::pin(self.api.store.log_in(name, password)).await?;
         caller.ok_or_else(|| refusal("the name or the password is wrong, or the name is revoked"))
     }
+}
+
+/// A timestamp no later than that of the first attempt, if the request says that it is a repeat. `now_ms`
+/// must be the time of its arrival.
+fn first_attempt(headers: &HeaderMap, now_ms: impl Fn() -> u64) -> Result<Option<Hlc>, Problem> {
+    let Some(text) = single_header(headers, &REPEAT_AGE)? else { return Ok(None) };
+    let Ok(age_ms) = text.parse::<u64>() else {
+        return Err(Problem::invalid("Anser-Repeat-Age-Ms: expected a whole number of milliseconds"));
+    };
+    if !headers.contains_key(&IDEMPOTENCY_KEY) {
+        return Err(Problem::invalid("Anser-Repeat-Age-Ms: also send the first attempt's Idempotency-Key"));
+    }
+    Ok(Some(Hlc::from_ms(now_ms().saturating_sub(age_ms).saturating_sub(REPEAT_MARGIN_MS))))
 }
 
 /// The value of a header that may appear once.

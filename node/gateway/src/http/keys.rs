@@ -1,7 +1,7 @@
 //! Reads, writes and deletes one key.
 
 use super::buffers::Buffers;
-use super::call::{ApiCall, single_header};
+use super::call::{ApiCall, IDEMPOTENCY_KEY, single_header};
 use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::etags::{Tags, etag};
 use super::expiry::{EXPIRES_AT, RequestedExpiry};
@@ -9,7 +9,7 @@ use super::json_text::JsonBody;
 use super::json_writer::{JsonWriter, value_bytes};
 use super::openapi::{
     ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, IdempotencyHeader, KeyPath, RawValue,
-    RequestOptions,
+    RepeatAgeHeader, RequestOptions,
 };
 use super::problem::Problem;
 use crate::cause::Cause;
@@ -26,7 +26,6 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 
 pub(super) static CONTEXT: HeaderName = HeaderName::from_static("anser-context");
-static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 
 /// The versions that a write supersedes.
@@ -143,7 +142,10 @@ fn found_body(
     put,
     path = "/v1/kv/{keyspace}/{key}",
     tag = "keys",
-    params(KeyPath, RequestOptions, ExpiryOption, ExpiryHeader, ContextHeader, ConditionHeaders, IdempotencyHeader),
+    params(
+        KeyPath, RequestOptions, ExpiryOption, ExpiryHeader, ContextHeader, ConditionHeaders, IdempotencyHeader,
+        RepeatAgeHeader,
+    ),
     request_body(content = RawValue, content_type = "application/octet-stream"),
     responses(
         (status = 200, description = "The write met its consistency level.", body = WrittenJson),
@@ -184,7 +186,7 @@ pub(super) async fn put_key(mut call: ApiCall) -> Result<Response, Problem> {
     delete,
     path = "/v1/kv/{keyspace}/{key}",
     tag = "keys",
-    params(KeyPath, RequestOptions, ContextHeader, ConditionHeaders, IdempotencyHeader),
+    params(KeyPath, RequestOptions, ContextHeader, ConditionHeaders, IdempotencyHeader, RepeatAgeHeader),
     responses(
         (status = 200, description = "The delete met its consistency level.", body = WrittenJson),
         (status = 409, description = "The key has too many siblings."),

@@ -95,6 +95,16 @@ pub(super) struct BatchIdempotencyHeader {
 
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
+pub(super) struct RepeatAgeHeader {
+    /// In a repeat with `Idempotency-Key`: the milliseconds since the first attempt was sent. If a key of a
+    /// linearizable keyspace may have forgotten that attempt, the write gets status 504 instead of being
+    /// applied again.
+    #[param(rename = "Anser-Repeat-Age-Ms", nullable = false)]
+    repeat_age_ms: Option<u64>,
+}
+
+#[derive(IntoParams)]
+#[into_params(parameter_in = Header)]
 pub(super) struct ConditionHeaders {
     /// In a linearizable keyspace: the ETags of which the key must have one, or `*` if it must exist.
     #[param(rename = "If-Match", nullable = false)]

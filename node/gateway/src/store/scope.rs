@@ -13,7 +13,7 @@ use anser_model::ring::Blind;
 use anser_model::state::register::Request;
 use anser_model::token::BadToken;
 use anser_model::types::operation::{Command, Condition, Expiry, Value};
-use anser_model::{Key, Level, Token, VersionBody};
+use anser_model::{Hlc, Key, Level, Token, VersionBody};
 use anser_proto::client::{
     ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutReply, PutRequest, body_bytes,
 };
@@ -46,6 +46,8 @@ pub struct Scope {
     pub level: Option<Level>,
     /// The time limit of each request; `None` for the default.
     pub timeout: Option<Duration>,
+    /// If the caller repeats its writes: a timestamp no later than that of their first attempt, at any node.
+    pub first_attempt: Option<Hlc>,
 }
 
 /// A put or a delete.
@@ -88,6 +90,7 @@ impl Scope {
             keyspace: keyspace.clone(),
             level: None,
             timeout: None,
+            first_attempt: None,
         }
     }
 
@@ -140,7 +143,7 @@ impl Scope {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
                 rid: shared_id.unwrap_or(rid),
-                issued,
+                issued: if may_repeat { self.backdated(issued) } else { issued },
                 expires: write.expires_at_ms,
                 body: write.body.clone(),
                 context: context.clone(),
@@ -169,6 +172,7 @@ impl Scope {
             let rid = shared_id.unwrap_or(rid);
             // Another node may have sent it before. The mark keeps that attempt from following this one.
             let retry = retry || shared_id.is_some();
+            let issued = if shared_id.is_some() { self.backdated(issued) } else { issued };
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
@@ -187,6 +191,12 @@ impl Scope {
             Outcome::Executed(executed) => Ok(executed),
             _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
         }
+    }
+
+    /// The timestamp of a linearizable write with a shared ID. A register that may have evicted the result of
+    /// the first attempt refuses it as too old, whereas it would apply a current one again.
+    fn backdated(&self, issued: Hlc) -> Hlc {
+        self.first_attempt.map_or(issued, |first| first.min(issued))
     }
 
     /// Reads one page of a range.
