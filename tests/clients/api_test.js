@@ -5,6 +5,7 @@ import net from "node:net";
 import { once } from "node:events";
 import process from "node:process";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as anser from "../../wire/javascript/src/index.js";
 
 // `LOSSY` forwards requests to a node, and loses the responses.
@@ -86,6 +87,30 @@ check("update keeps the expiry", async ({ texts, key }) => {
   assert.ok(Math.abs(expiresAtMs - Date.now() - 3_600_000) < 600_000);
   assert.equal(await texts.update(key, (text) => `${text}b`), "ab");
   assert.equal((await texts.read(key)).expiresAtMs, expiresAtMs);
+});
+
+check("update starts again if the value expires", async ({ texts, key }) => {
+  await texts.put(key, "old", { ttlMs: 1000 });
+  const result = await texts.update(key, async (text = "") => {
+    while (text && (await texts.read(key)).found) await sleep(100);
+    return `${text}new`;
+  });
+  assert.deepEqual([result, await texts.get(key)], ["new", "new"]);
+});
+
+check("a missing context writes nothing", async ({ bank, group, key }) => {
+  const written = await bank.put(key, 1, { ifRevision: null });
+  const [entry] = await bank.batch([{ op: "get", key }]);
+  assert.ok(entry instanceof anser.Entry);
+  const refusal = { name: "TypeError", message: /ifRevision/ };
+  for (const { context } of [written, entry, await next(bank.range(group))]) {
+    await assert.rejects(bank.put(key, 2, { context }), refusal);
+    await assert.rejects(bank.delete(key, { context }), refusal);
+    await assert.rejects(bank.batch([{ op: "put", key, value: 2, context }]), refusal);
+  }
+  // @ts-expect-error Null is no context either.
+  await assert.rejects(bank.put(key, 2, { context: null }), refusal);
+  assert.equal(await bank.get(key), 1);
 });
 
 check("siblings need a resolver", async ({ db, texts, key }) => {
@@ -179,6 +204,20 @@ check("a signal ends a waiting watch", async ({ bank, key }) => {
   await assert.rejects(watch.next(), { name: "AbortError" });
 });
 
+check("return ends a waiting watch or feed", async ({ bank, group, key }) => {
+  await bank.put(key, 1);
+  for (const items of [bank.watch(key), bank.watchRange(group), bank.feed({ cursor: "now" })]) {
+    await items.next();
+    const waiting = items.next();
+    await sleep(50);
+    const ended = items.return().then(() => "ended");
+    assert.equal(await Promise.race([ended, sleep(500, "waiting")]), "ended");
+    await waiting;
+    assert.ok((await items.next()).done);
+  }
+  assert.equal(await bank.get(key), 1);
+});
+
 check("a feed resumes at its cursor", async ({ bank, key }) => {
   for await (const { resyncs: [resync] } of bank.feed()) {
     if (resync && resync.from < resync.to) break;
@@ -250,11 +289,11 @@ check("a mistake writes nothing", async ({ db, bank, key }) => {
     // @ts-expect-error These are not bytes.
     () => blobs.put(key, 2),
     // @ts-expect-error The cursor is an option.
-    () => bank.feed("now").next(),
+    () => bank.feed("now"),
     // @ts-expect-error The group comes first.
     () => bank.range({ prefix: key }).next(),
   ];
-  for (const mistake of mistakes) await assert.rejects(mistake, TypeError);
+  for (const mistake of mistakes) await assert.rejects(async () => await mistake(), TypeError);
   assert.equal(await bank.get(key), 1);
 });
 

@@ -7,8 +7,10 @@ import socket
 import time
 import unittest
 from contextlib import aclosing, closing
+from unittest.mock import patch
 
 import anser
+import httpx
 from anser import Delete, Get, Put
 
 NODE = anser.read_profile().urls[0]
@@ -44,6 +46,36 @@ class Operations(unittest.TestCase):
         self.assertAlmostEqual(expiry or 0, (time.time() + 3600) * 1000, delta=600_000)
         self.assertEqual(self.texts.update(self.key, lambda text: f"{text}b"), "ab")
         self.assertEqual(self.texts.read(self.key).expires_at_ms, expiry)
+
+    def test_update_starts_again_if_the_value_expires(self) -> None:
+        def append_late(text: str | None) -> str:
+            while text and self.texts.read(self.key).found:
+                time.sleep(0.1)
+            return f"{text or ''}new"
+
+        self.texts.put(self.key, "old", ttl=1)
+        self.assertEqual(self.texts.update(self.key, append_late), "new")
+        self.assertEqual(self.texts.get(self.key), "new")
+
+    def test_update_does_not_trust_a_fast_clock(self) -> None:
+        self.texts.put(self.key, "a", ttl=3600)
+        with patch("time.time", return_value=time.time() + 7200):
+            self.assertEqual(self.texts.update(self.key, lambda text: f"{text}b"), "ab")
+
+    def test_update_has_a_context_without_siblings(self) -> None:
+        latest = self.db.keyspace("latest", anser.JSON, consistency="all")
+        self.assertEqual([latest.update(self.key, lambda number: (number or 0) + 1) for _ in "ab"], [1, 2])
+
+    def test_missing_context_writes_nothing(self) -> None:
+        written = self.bank.put(self.key, 1, if_revision=None)
+        [entry] = self.bank.batch([Get(self.key)])
+        assert isinstance(entry, anser.Entry)
+        for context in (written.context, entry.context, next(self.bank.range(self.group)).context):
+            self.assertRaisesRegex(TypeError, "if_revision", self.bank.put, self.key, 2, context=context)
+            self.assertRaises(TypeError, self.bank.delete, self.key, context=context)
+            self.assertRaises(TypeError, self.bank.batch, [Put(self.key, 2, context=context)])
+            self.assertRaises(TypeError, self.bank.batch, [Delete(self.key, context=context)])
+        self.assertEqual(self.bank.get(self.key), 1)
 
     def test_siblings_need_a_resolver(self) -> None:
         context = self.texts.read(self.key).context
@@ -138,6 +170,17 @@ class Operations(unittest.TestCase):
         texts = self.connect(LOSSY, NODE).keyspace("carts", anser.TEXT, consistency="all")
         texts.put(self.key, "a", context=self.texts.read(self.key).context)
         self.assertEqual(self.texts.read(self.key).siblings, ["a"])
+
+    def test_repeat_that_the_key_has_forgotten_is_unknown(self) -> None:
+        def overwrite(request: httpx.Request) -> None:
+            if str(request.url).startswith(NODE):
+                for number in range(140):
+                    self.bank.put(self.key, number)
+
+        db = self.connect(LOSSY, NODE, retry_for=0)
+        db._http.event_hooks["request"].append(overwrite)
+        self.assertRaises(anser.UnknownOutcome, db.keyspace("bank", anser.JSON).put, self.key, "first")
+        self.assertEqual(self.bank.get(self.key), 139)
 
     def test_lost_reply_stays_unknown_after_a_failure(self) -> None:
         with self.assertRaises(anser.UnknownOutcome):

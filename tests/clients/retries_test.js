@@ -20,6 +20,8 @@ class Fixture {
   asked = [];
   /** The `timeout` of the latest request. */
   timeoutMs = Infinity;
+  /** The age of each request that had one. @type {number[]} */
+  agesMs = [];
   /** @type {{close: () => void}[]} */
   open = [];
 
@@ -33,6 +35,8 @@ class Fixture {
       const url = `http://${request.headers.host}`;
       this.asked.push(url);
       this.timeoutMs = parseInt(new URL(request.url ?? "", url).searchParams.get("timeout") ?? "");
+      const age = request.headers["anser-repeat-age-ms"];
+      if (age) this.agesMs.push(Number(age));
       skippedMs += takesMs;
       response.statusCode = status;
       request.on("end", () => response.end(typeof body === "string" ? body : JSON.stringify(body))).resume();
@@ -84,6 +88,15 @@ check("a repeat ends while the replicas recognize it", async (fixture) => {
   const late = fixture.connect(await fixture.serve(504, UNKNOWN, 9000), healthy);
   await assert.rejects(late.put("a", 1), anser.UnknownOutcome);
   assert.equal(fixture.asked.length, 3);
+});
+
+check("a repeat gives the age of the first attempt in doubt", async (fixture) => {
+  const busy = await fixture.serve(503, BUSY, 40_000);
+  const unknown = [await fixture.serve(504, UNKNOWN, 2000), await fixture.serve(504, UNKNOWN, 2000)];
+  await fixture.connect(busy, ...unknown, await fixture.serve(200, { results: [DONE] })).batch(puts(["a"]));
+  const [second = 0, third = 0] = fixture.agesMs;
+  assert.equal(fixture.agesMs.length, 2);
+  assert.ok(second >= 2000 && second < 40_000 && third >= second + 3000, `${fixture.agesMs}`);
 });
 
 check("a batch whose operations wait is not repeated", async (fixture) => {

@@ -25,6 +25,7 @@ class Retries(unittest.TestCase):
     def setUp(self) -> None:
         # The URL and the `timeout` of each request.
         self.requests: list[tuple[str, str]] = []
+        self.ages_ms: list[int] = []
         self.skipped_s = 0.0
         monotonic = time.monotonic
         self.enterContext(patch("time.monotonic", lambda: monotonic() + self.skipped_s))
@@ -38,6 +39,7 @@ class Retries(unittest.TestCase):
             def do_GET(self) -> None:
                 self.rfile.read(int(self.headers.get("Content-Length", 0)))
                 test.requests.append((url, parse_qs(urlsplit(self.path).query)["timeout"][0]))
+                test.ages_ms += map(int, self.headers.get_all("Anser-Repeat-Age-Ms", []))
                 test.skipped_s += takes_s
                 self.send_response_only(status)
                 self.end_headers()
@@ -70,6 +72,12 @@ class Retries(unittest.TestCase):
         late = self.connect(self.serve(504, UNKNOWN, takes_s=9), self.serve(200, {}))
         self.assertRaises(anser.UnknownOutcome, late.put, "a", 1)
         self.assertEqual(len(self.requests), 3)
+
+    def test_repeat_gives_the_age_of_the_first_attempt_in_doubt(self) -> None:
+        urls = [self.serve(503, BUSY, takes_s=40), *(self.serve(504, UNKNOWN, takes_s=2) for _ in "ab")]
+        self.connect(*urls, self.serve(200, {"results": [DONE]})).batch([Put("a", 1)])
+        second, third = self.ages_ms
+        self.assertTrue(2000 <= second < 40_000 and third >= second + 3000, self.ages_ms)
 
     def test_repeat_is_not_sent_after_a_slow_lookup(self) -> None:
         first = self.serve(504, UNKNOWN)

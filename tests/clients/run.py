@@ -48,6 +48,7 @@ TLS_API_PORT = 14
 SPARE_PORT = 15
 KEYSPACES = {
     "carts": "--read local_one --write local_one --feed 1h --grouped",
+    "latest": "--conflicts last_write_wins --feed 1h",
     "bank": "--mode linearizable --grouped --feed 1h --ttl 1d",
 }
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))

@@ -39,13 +39,14 @@ export interface Codec<T> {
 
 export const BYTES: Codec<Uint8Array>;
 export const TEXT: Codec<string>;
+/** Like `JSON.parse`, it rounds integers beyond 2^53. */
 // deno-lint-ignore no-explicit-any
 export const JSON: Codec<any>;
 
 /** A consistency level, such as `quorum`, or a number of replicas. */
 export type Level = string | number;
 export type Options = { consistency?: Level };
-/** A null revision requires an absent key. */
+/** A null revision requires an absent key. A `context` that is given but undefined is an error. */
 export type Guard = { context?: string; ifRevision?: string | null };
 /** A `ttlMs` of `Infinity` makes the value permanent, even in a keyspace with a TTL. */
 export type Expiry = { ttlMs?: number; expiresAtMs?: number };
@@ -69,7 +70,8 @@ export interface Keyspace<T> {
   /**
    * Writes and returns `change(value)`. Without `ttlMs`, the key keeps its expiry.
    *
-   * In a linearizable keyspace it is atomic, and `change` may run several times.
+   * In a linearizable keyspace it is atomic. `change` runs again after another write there, and in any
+   * keyspace if the value has expired meanwhile.
    */
   update(
     key: string,
@@ -116,7 +118,10 @@ export class Entry<T> {
   readonly siblings: T[];
   /** The stored bytes of each sibling. */
   readonly versions: Uint8Array[];
-  /** A write with this context supersedes these versions. Ranges, their watches and feeds have none. */
+  /**
+   * A write with this context supersedes these versions. Ranges, their watches and feeds have none, nor have
+   * batches in a linearizable keyspace: use `revision` there.
+   */
   readonly context: string | undefined;
   /** Null unless the key exists in a linearizable keyspace. */
   readonly revision: string | null;
@@ -128,6 +133,7 @@ export class Entry<T> {
 
 /** The acknowledgement of a put or delete. */
 export interface Written {
+  /** Undefined after a write with `ifRevision`, or in a batch of a linearizable keyspace: use `revision` there. */
   context: string | undefined;
   /** Null except after a put in a linearizable keyspace. */
   revision: string | null;

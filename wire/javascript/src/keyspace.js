@@ -2,7 +2,8 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { encodeExpiry, encodeOperation, findRefusal, startsAtOnce } from "./batches.js";
-import { ConditionFailed, fromProblem } from "./errors.js";
+import { ConditionFailed, Failed, fromProblem } from "./errors.js";
+import { interruptible } from "./iterators.js";
 import { checkOptions } from "./options.js";
 import { backoff } from "./retries.js";
 import { encodeValue, Entry, JSON_CODEC } from "./values.js";
@@ -101,6 +102,10 @@ export class Keyspace {
       const entry = await this.read(key, { consistency: options.consistency });
       const value = await change(entry.value);
       const expiresAtMs = options.ttlMs === undefined ? entry.expiresAtMs : undefined;
+      if (await this.#hasExpired(key, expiresAtMs, options)) {
+        if (attempts < UPDATE_ATTEMPTS_MAX) continue;
+        throw new Failed(`${key} keeps expiring during \`change\`; pass ttlMs`);
+      }
       try {
         await this.put(key, value, { ...options, expiresAtMs, context: entry.context });
         return value;
@@ -166,10 +171,10 @@ export class Keyspace {
    * @param {Options & {signal?: AbortSignal}} [options]
    * @returns {AsyncGenerator<Entry<T>, void>}
    */
-  async *watch(key, options = {}) {
+  watch(key, options = {}) {
     checkOptions(options, ["consistency", "signal"]);
-    const call = { path: this.#path("watch", key), parameters: this.#level(options), signal: options.signal };
-    for await (const state of follow(this.#nodes, call, "message")) yield this.#entry(state);
+    const call = { path: this.#path("watch", key), parameters: this.#level(options) };
+    return interruptible(options.signal, (signal) => this.#follow({ ...call, signal }, "message"));
   }
 
   /**
@@ -177,22 +182,36 @@ export class Keyspace {
    * @param {Options & Bounds & {signal?: AbortSignal}} [options]
    * @returns {AsyncGenerator<Entry<T>, void>}
    */
-  async *watchRange(group, options = {}) {
+  watchRange(group, options = {}) {
     checkOptions(options, ["consistency", "prefix", "from", "to", "signal"]);
-    const { prefix, from, to, signal } = options;
+    const { prefix, from, to } = options;
     const parameters = { ...this.#level(options), group, prefix, from, to };
-    const call = { path: this.#path("watch"), parameters, signal };
-    for await (const change of follow(this.#nodes, call, "listed")) yield this.#entry(change);
+    const call = { path: this.#path("watch"), parameters };
+    return interruptible(options.signal, (signal) => this.#follow({ ...call, signal }, "listed"));
   }
 
   /**
    * @param {Options & {cursor?: string | null, part?: string, signal?: AbortSignal}} [options]
    * @returns {AsyncGenerator<FeedBatch<T>, void>}
    */
-  async *feed(options = {}) {
+  feed(options = {}) {
     checkOptions(options, ["consistency", "cursor", "part", "signal"]);
-    const { part, consistency, signal } = options;
-    let { cursor } = options;
+    return interruptible(options.signal, (signal) => this.#pollFeed({ ...options, signal }));
+  }
+
+  /**
+   * @param {Pick<Call, "path" | "parameters" | "signal">} call
+   * @param {string} completingEvent
+   */
+  async *#follow(call, completingEvent) {
+    for await (const state of follow(this.#nodes, call, completingEvent)) yield this.#entry(state);
+  }
+
+  /**
+   * @param {Options & {cursor?: string | null, part?: string, signal: AbortSignal}} options
+   * @returns {AsyncGenerator<FeedBatch<T>, void>}
+   */
+  async *#pollFeed({ cursor, part, consistency, signal }) {
     while (true) {
       const { body } = await this.#nodes.send({
         method: "POST",
@@ -217,6 +236,17 @@ export class Keyspace {
       cursor = batch.cursor;
       if (batch.caught_up) await sleep(FEED_ROUND_INTERVAL_MS, undefined, { signal });
     }
+  }
+
+  /**
+   * A read confirms it, since this machine's clock may be ahead of the nodes'.
+   * @param {string} key
+   * @param {number | undefined} expiresAtMs
+   * @param {Options} options
+   */
+  async #hasExpired(key, expiresAtMs, { consistency }) {
+    if (expiresAtMs === undefined || Date.now() < expiresAtMs) return false;
+    return (await this.read(key, { consistency })).expiresAtMs !== expiresAtMs;
   }
 
   /**

@@ -2,6 +2,8 @@
 
 /** Elsewhere a null would be sent as the text `null`, or as a TTL of zero. */
 const NULLABLE = ["ifRevision", "cursor"];
+const NO_CONTEXT = "the context is missing, as in the entries of ranges and feeds, and some results in a " +
+  "linearizable keyspace; use ifRevision, update or the context of read, or omit it to overwrite the key";
 
 /**
  * @param {object} options
@@ -12,6 +14,8 @@ export function checkOptions(options, names) {
   if (typeof options !== "object") throw new TypeError(expected);
   for (const [name, value] of Object.entries(options)) {
     if (!names.includes(name)) throw new TypeError(`there is no option ${name}; ${expected}`);
+    // It would make the write a blind one.
+    if (name === "context" && (value === undefined || value === null)) throw new TypeError(NO_CONTEXT);
     if (value === null && !NULLABLE.includes(name)) throw new TypeError(`${name} is null; omit it instead`);
   }
 }

@@ -1,7 +1,7 @@
 // Failover and retries.
 //
 // Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
-// Nor may a node work on its repeat once the replicas can have forgotten that attempt.
+// A repeat gives the age of that attempt, so that a key that has forgotten it refuses the repeat.
 
 import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";
@@ -44,6 +44,8 @@ import { NotSent, readBody, Transport } from "./transport.js";
 const REPEAT_WITHIN_MS = 9500;
 /** A repeat needs this much of that time. */
 const REPEAT_MIN_MS = 1000;
+/** Each repeat in doubt adds this to the age, so that the next one has an earlier timestamp at any node. */
+const AGE_STEP_MS = 1000;
 const CONNECT_WITHIN_MS = 2000;
 /** A node that has not replied this long after its own time limit counts as stalled. */
 const REPLY_MARGIN_MS = 2000;
@@ -110,6 +112,8 @@ export class Nodes {
     let repeatUntil = Infinity;
     /** @type {UnknownOutcome | undefined} */
     let doubt;
+    /** @type {number | undefined} */
+    let ageFrom;
     let failures = 0;
     for (let round = 1;; round++) {
       for (const node of this.#byPreference()) {
@@ -117,21 +121,24 @@ export class Nodes {
         const leftMs = repeatUntil - started;
         if (leftMs < REPEAT_MIN_MS) throw doubt;
         if (this.#transport.isClosed) throw doubt ?? new Failed("the client is closed");
-        const outcome = await this.#attempt(node.url, { ...call, headers }, leftMs);
+        const outcome = await this.#attempt(node.url, { ...call, headers }, leftMs, ageFrom);
         if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
         call.signal?.throwIfAborted();
         const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
         if (!isTemporary) throw doubt ?? outcome;
         this.avoid(node);
-        if (outcome instanceof UnknownOutcome && !doubt) {
+        if (outcome instanceof UnknownOutcome && ageFrom !== undefined) {
+          ageFrom -= AGE_STEP_MS;
+        } else if (outcome instanceof UnknownOutcome) {
           if (!call.isRepeatable) throw outcome;
           doubt = outcome;
+          ageFrom = started;
           repeatUntil = started + REPEAT_WITHIN_MS;
         }
         failures++;
         if (this.isExhausted(failures, firstStarted)) throw doubt ?? outcome;
       }
-      await backoff(round);
+      await backoff(round, call.signal);
     }
   }
 
@@ -145,8 +152,9 @@ export class Nodes {
    * @param {URL} url
    * @param {Call & {headers: Record<string, string>}} call
    * @param {number} leftMs
+   * @param {number | undefined} ageFrom
    */
-  async #attempt(url, call, leftMs) {
+  async #attempt(url, call, leftMs, ageFrom) {
     const { method, headers, body, signal, isWrite = false, extraMs = 0, timeoutMinMs = 0 } = call;
     const wantedMs = Math.max(this.#limits.timeoutMs, timeoutMinMs) +
       (body?.length ?? 0) * UPLOAD_MS_PER_BYTE;
@@ -157,6 +165,7 @@ export class Nodes {
     const limits = {
       connectMaxMs,
       sendBy: performance.now() + leftMs - timeoutMs,
+      ageFrom,
       silenceMaxMs: Math.ceil(timeoutMs + extraMs + REPLY_MARGIN_MS),
     };
     try {
@@ -192,9 +201,13 @@ function parseProblem(content) {
   }
 }
 
-/** @param {number} failures */
-export function backoff(failures) {
-  return sleep(PAUSE_FIRST_MS * 2 ** Math.min(failures, PAUSE_DOUBLINGS_MAX) * (1 + Math.random()) / 2);
+/**
+ * @param {number} failures
+ * @param {AbortSignal} [signal]
+ */
+export function backoff(failures, signal) {
+  const longestMs = PAUSE_FIRST_MS * 2 ** Math.min(failures, PAUSE_DOUBLINGS_MAX);
+  return sleep(longestMs * (1 + Math.random()) / 2, undefined, { signal });
 }
 
 /** @param {number} ms */

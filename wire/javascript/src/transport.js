@@ -15,6 +15,7 @@ import https from "node:https";
  * @property {Uint8Array} [body]
  * @property {number} connectMaxMs
  * @property {number} sendBy The latest `performance.now()` at which the request may leave.
+ * @property {number} [ageFrom] For the repeat of a write, the `performance.now()` from which its age counts.
  * @property {number} silenceMaxMs
  * @property {AbortSignal} [signal]
  */
@@ -47,7 +48,7 @@ export class Transport {
    * @param {Exchange} exchange
    * @returns {Promise<Response>}
    */
-  send(node, { method, path, headers, body, connectMaxMs, sendBy, silenceMaxMs, signal }) {
+  send(node, { method, path, headers, body, connectMaxMs, sendBy, ageFrom, silenceMaxMs, signal }) {
     const isSecure = node.protocol === "https:";
     const agent = isSecure ? this.#secure : this.#plain;
     const request = (isSecure ? https : http).request(node, { method, path, headers, agent, signal });
@@ -69,6 +70,9 @@ export class Transport {
         if (performance.now() > sendBy) return giveUp();
         clearTimeout(timer);
         timer = setTimeout(giveUp, silenceMaxMs);
+        if (ageFrom !== undefined) {
+          request.setHeader("anser-repeat-age-ms", `${Math.ceil(performance.now() - ageFrom)}`);
+        }
         isSent = true;
         request.end(body);
       };

@@ -74,7 +74,7 @@ export class Entry {
       ...versions.map((version) => bytesOf(version.value, version.value_base64)),
       ...collections.map(JSON_CODEC.encode),
     ];
-    /** A write with this context supersedes these versions. Ranges and feeds have none. */
+    /** A write with this context supersedes these versions. `index.d.ts` says which entries have none. */
     this.context = document.context;
     /** Null unless the key exists in a linearizable keyspace. */
     this.revision = document.revision ?? null;

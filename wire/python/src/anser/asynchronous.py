@@ -85,7 +85,7 @@ class AsyncClient:
                 try:
                     match effect:
                         case Send(request, is_stream):
-                            request.extensions["trace"] = effect.check_deadline_async
+                            request.extensions["trace"] = effect.trace_async
                             await responses.aclose()
                             result = response = await self._http.send(request, stream=True)
                             responses.push_async_callback(response.aclose)

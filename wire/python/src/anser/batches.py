@@ -14,6 +14,8 @@ from .values import Codec, T, key_bytes
 
 # The revision that a key must have. `None` requires that it is absent, and `...` requires nothing.
 Condition = str | None | EllipsisType
+# The versions that a write supersedes, or `...` for all. `None` is an error.
+Context = str | None | EllipsisType
 # A node starts the operations on this many keys of a batch at once.
 CONCURRENT_KEYS_MAX = 256
 
@@ -32,7 +34,7 @@ class Put(Generic[T]):
     _: KW_ONLY
     ttl: float | None = None
     expires_at_ms: int | None = None
-    context: str | None = None
+    context: Context = ...
     if_revision: Condition = ...
 
 
@@ -40,16 +42,16 @@ class Put(Generic[T]):
 class Delete:
     key: str
     _: KW_ONLY
-    context: str | None = None
+    context: Context = ...
     if_revision: Condition = ...
 
 
 def encode_operation(operation: Get | Put[T] | Delete, codec: Codec[T]) -> dict[str, Any]:
     fields: dict[str, Any] = {"op": "get", "key_base64": b64encode(key_bytes(operation.key)).decode()}
     if isinstance(operation, Delete):
-        fields |= {"op": "delete", "context": operation.context}
+        fields |= {"op": "delete", "context": encode_context(operation.context)}
     elif isinstance(operation, Put):
-        fields |= {"op": "put", "context": operation.context}
+        fields |= {"op": "put", "context": encode_context(operation.context)}
         fields["value_base64"] = b64encode(codec.encode(operation.value)).decode()
         fields |= encode_expiry(operation.ttl, operation.expires_at_ms)
     if operation.if_revision is None:
@@ -57,6 +59,16 @@ def encode_operation(operation: Get | Put[T] | Delete, codec: Codec[T]) -> dict[
     elif operation.if_revision is not ...:
         fields["if_revision"] = operation.if_revision
     return {name: value for name, value in fields.items() if value is not None}
+
+
+def encode_context(context: Context) -> str | None:
+    """Refuses the `None` of a result without a context, which would make the write a blind one."""
+    if context is None:
+        raise TypeError(
+            "`context` is None, as in the entries of ranges and feeds, and some results in a linearizable "
+            "keyspace; use `if_revision`, `update` or the context of `read`, or omit it to overwrite the key"
+        )
+    return None if context is ... else context
 
 
 def encode_expiry(ttl: float | None, expires_at_ms: int | None) -> dict[str, str]:

@@ -85,7 +85,7 @@ class Client:
                 try:
                     match effect:
                         case Send(request, is_stream):
-                            request.extensions["trace"] = effect.check_deadline
+                            request.extensions["trace"] = effect.trace
                             responses.close()
                             result = response = self._http.send(request, stream=True)
                             responses.callback(response.close)

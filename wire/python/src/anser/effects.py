@@ -1,5 +1,6 @@
 """The I/O that an operation asks of its client. An operation is a generator, which is sent each result."""
 
+import math
 import time
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -21,14 +22,23 @@ class Send:
     is_stream: bool
     # The latest `time.monotonic()` at which the request may leave.
     send_by: float
+    # For the repeat of a write, the `time.monotonic()` from which its age counts.
+    age_from: float | None
 
-    def check_deadline(self, event: str, _details: object) -> None:
-        """A `trace` hook of httpx, whose own limits cover neither a DNS lookup nor the sum of the steps."""
-        if event.endswith("send_request_headers.started") and time.monotonic() > self.send_by:
+    def trace(self, event: str, details: dict[str, Any]) -> None:
+        """A hook of httpx, for the checks and headers that depend on the time at which the request leaves."""
+        if not event.endswith("send_request_headers.started"):
+            return
+        now = time.monotonic()
+        # The limits of httpx cover neither a DNS lookup nor the sum of the steps.
+        if now > self.send_by:
             raise httpx.ConnectTimeout("connecting took too long")
+        if self.age_from is not None:
+            age_ms = math.ceil((now - self.age_from) * 1000)
+            details["request"].headers.append((b"Anser-Repeat-Age-Ms", str(age_ms).encode()))
 
-    async def check_deadline_async(self, event: str, details: object) -> None:
-        self.check_deadline(event, details)
+    async def trace_async(self, event: str, details: dict[str, Any]) -> None:
+        self.trace(event, details)
 
 
 @dataclass(frozen=True)

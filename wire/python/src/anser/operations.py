@@ -1,6 +1,7 @@
 """The operations on a keyspace, which both forms of the client share. Durations are in seconds."""
 
 import json
+import time
 from base64 import b64encode
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
@@ -9,16 +10,18 @@ from urllib.parse import quote
 
 from .batches import (
     Condition,
+    Context,
     Delete,
     Get,
     Put,
+    encode_context,
     encode_expiry,
     encode_operation,
     find_refusal,
     starts_at_once,
 )
 from .effects import Emit, Pause, Steps, Stream
-from .errors import AnserError, ConditionFailed, from_problem
+from .errors import AnserError, ConditionFailed, Failed, from_problem
 from .retries import Call, Nodes, backoff
 from .values import (
     Codec,
@@ -81,7 +84,7 @@ class Operations(Generic[T]):
         *,
         ttl: float | None = None,
         expires_at_ms: int | None = None,
-        context: str | None = None,
+        context: Context = ...,
         if_revision: Condition = ...,
         consistency: Level = None,
     ) -> Steps[Written]:
@@ -101,7 +104,7 @@ class Operations(Generic[T]):
         return parse_written(reply.response.json())
 
     def delete(
-        self, key: str, *, context: str | None = None, if_revision: Condition = ..., consistency: Level = None
+        self, key: str, *, context: Context = ..., if_revision: Condition = ..., consistency: Level = None
     ) -> Steps[Written]:
         """Deletes a key, or only the versions in `context`. The key need not exist."""
         headers = _guard(context, if_revision)
@@ -119,26 +122,31 @@ class Operations(Generic[T]):
     ) -> Steps[T]:
         """Writes and returns `change(value)`. Without `ttl`, the key keeps its expiry.
 
-        In a linearizable keyspace it is atomic, and `change` may run several times.
+        In a linearizable keyspace it is atomic. `change` runs again after another write there, and in any
+        keyspace if the value has expired meanwhile.
         """
-        failures = 0
+        attempts = 0
         while True:
+            attempts += 1
             entry = yield from self.read(key, consistency=consistency)
             value = change(entry.value)
             # Otherwise a function that only mutates its argument would replace the value with JSON's null.
             if value is None:
                 raise TypeError("`change` must return the new value, not None; nothing was written")
             expiry = entry.expires_at_ms if ttl is None else None
+            if (yield from self._has_expired(key, expiry, consistency)):
+                if attempts == UPDATE_ATTEMPTS_MAX:
+                    raise Failed(f"{key!r} keeps expiring during `change`; pass a `ttl`")
+                continue
             try:
                 yield from self.put(
                     key, value, ttl=ttl, expires_at_ms=expiry, context=entry.context, consistency=consistency
                 )
                 return value
             except ConditionFailed:
-                failures += 1
-                if failures == UPDATE_ATTEMPTS_MAX:
+                if attempts == UPDATE_ATTEMPTS_MAX:
                     raise
-            yield backoff(failures)
+            yield backoff(attempts)
 
     def batch(
         self, operations: Iterable[Get | Put[T] | Delete], *, atomic: bool = False, consistency: Level = None
@@ -249,6 +257,13 @@ class Operations(Generic[T]):
             if batch["caught_up"]:
                 yield Pause(FEED_ROUND_INTERVAL_S)
 
+    def _has_expired(self, key: str, expires_at_ms: int | None, consistency: Level) -> Steps[bool]:
+        """A read confirms it, since this machine's clock may be ahead of the nodes'."""
+        if expires_at_ms is None or time.time() * 1000 < expires_at_ms:
+            return False
+        entry = yield from self.read(key, consistency=consistency)
+        return entry.expires_at_ms != expires_at_ms
+
     def _path(self, route: str, *key: str) -> str:
         if "" in key:
             raise ValueError("a key must not be empty")
@@ -268,8 +283,9 @@ class Operations(Generic[T]):
         return self._entry({**result, "key": key, "versions": versions})
 
 
-def _guard(context: str | None, if_revision: Condition) -> dict[str, str]:
-    headers = {} if context is None else {"Anser-Context": context}
+def _guard(context: Context, if_revision: Condition) -> dict[str, str]:
+    token = encode_context(context)
+    headers = {} if token is None else {"Anser-Context": token}
     if if_revision is None:
         headers["If-None-Match"] = "*"
     elif if_revision is not ...:

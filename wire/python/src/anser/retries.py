@@ -1,7 +1,7 @@
 """Failover and retries.
 
 Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
-Nor may a node work on its repeat once the replicas can have forgotten that attempt.
+A repeat gives the age of that attempt, so that a key that has forgotten it refuses the repeat.
 """
 
 import math
@@ -32,6 +32,8 @@ RETRY_FOR_DEFAULT_S = 15.0
 REPEAT_WITHIN_S = 9.5
 # A repeat needs this much of that time.
 REPEAT_MIN_S = 1.0
+# Each repeat in doubt adds this to the age, so that the next one has an earlier timestamp at any node.
+AGE_STEP_S = 1.0
 CONNECT_WITHIN_S = 2.0
 # A node that has not replied this long after its own time limit counts as stalled.
 REPLY_MARGIN_S = 2.0
@@ -97,6 +99,7 @@ class Nodes:
             headers["Idempotency-Key"] = str(uuid.uuid4())
         first_started = time.monotonic()
         repeat_until = math.inf
+        age_from: float | None = None
         doubt = None
         untried = self._by_preference()
         failures = 0
@@ -108,17 +111,20 @@ class Nodes:
             if self.is_closed:
                 raise doubt or Failed("the client is closed")
             url = untried.pop(0)
-            outcome = yield self._attempt(url, call, headers, left_s)
+            outcome = yield self._attempt(url, call, headers, left_s, age_from)
             error = _error_of(outcome, url, call)
             if error is None:
                 return Reply(outcome, url, doubt)
             if not isinstance(error, Unavailable | UnknownOutcome):
                 raise doubt or error
             self.avoid(url)
-            if isinstance(error, UnknownOutcome) and doubt is None:
+            if isinstance(error, UnknownOutcome) and age_from is not None:
+                age_from -= AGE_STEP_S
+            elif isinstance(error, UnknownOutcome):
                 if not call.is_repeatable:
                     raise error
                 doubt = error
+                age_from = started
                 repeat_until = started + REPEAT_WITHIN_S
             failures += 1
             if self.is_exhausted(failures, first_started):
@@ -131,7 +137,9 @@ class Nodes:
         forgotten = time.monotonic() - AVOID_FAILED_NODE_S
         return sorted(self._failed_at, key=lambda url: max(self._failed_at[url], forgotten))
 
-    def _attempt(self, url: str, call: Call, headers: Mapping[str, str], left_s: float) -> Send:
+    def _attempt(
+        self, url: str, call: Call, headers: Mapping[str, str], left_s: float, age_from: float | None
+    ) -> Send:
         """Connecting and the node's work together fit into `left_s`."""
         wanted_s = max(self._timeout_s, call.timeout_min_s) + len(call.body) * UPLOAD_S_PER_BYTE
         connect_s = min(CONNECT_WITHIN_S, left_s / 2)
@@ -146,7 +154,7 @@ class Nodes:
             content=call.body,
             extensions={"timeout": limits.as_dict()},
         )
-        return Send(request, call.is_stream, send_by=time.monotonic() + left_s - timeout_s)
+        return Send(request, call.is_stream, send_by=time.monotonic() + left_s - timeout_s, age_from=age_from)
 
 
 def backoff(failures: int) -> Pause:

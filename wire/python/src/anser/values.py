@@ -34,7 +34,8 @@ class Entry(Generic[T]):
     key: str
     # The stored bytes of each sibling.
     versions: tuple[bytes, ...]
-    # A write with this context supersedes these versions. Ranges and feeds have none.
+    # A write with this context supersedes these versions. Ranges, their watches and feeds have none, nor
+    # have batches in a linearizable keyspace: use `revision` there.
     context: str | None
     # `None` unless the key exists in a linearizable keyspace.
     revision: str | None
@@ -67,6 +68,7 @@ class Entry(Generic[T]):
 class Written:
     """The acknowledgement of a put or delete."""
 
+    # `None` after a write with `if_revision`, or in a batch of a linearizable keyspace: use `revision` there.
     context: str | None
     revision: str | None
 
