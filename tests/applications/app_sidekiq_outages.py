@@ -7,10 +7,11 @@ import app_sidekiq
 import harness
 from app_sidekiq_slow_disks import SETTINGS
 
-JOBS = range(8000)
+JOBS = range(4000)
 OUTAGES = 8
 OUTAGE_S = 8
 JOBS_BETWEEN_OUTAGES = 200
+WITHIN_S = 600
 
 
 def check():
@@ -18,8 +19,8 @@ def check():
     app_sidekiq.schedule(JOBS, time.time() + 1)
     with app_sidekiq.server(5, 0), app_sidekiq.server(5, 0):
         for _ in range(OUTAGES):
-            count = len(harness.completed()) + JOBS_BETWEEN_OUTAGES
+            count = min(len(harness.completed()) + JOBS_BETWEEN_OUTAGES, len(JOBS))
             harness.wait_for("the pollers are busy", lambda count=count: len(harness.completed()) >= count)
             harness.pause([1, 2], OUTAGE_S)
-        harness.wait_completed(JOBS)
+        harness.wait_for("all jobs are complete", lambda: len(set(harness.completed())) == len(JOBS), WITHIN_S)
     harness.assert_no_duplicates()

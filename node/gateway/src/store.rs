@@ -465,8 +465,10 @@ impl Store {
             && delivery.keyspace.is_linearizable
             && delivery.persistence.is_none_or(|persistence| persistence.may_keep_reply);
         let is_large = || shortage::is_large_addition(commands, delivery.bytes);
+        // Only a kept refusal proves that full disks have left its first attempt without effect.
+        let is_move = delivery.persistence.is_some_and(|persistence| persistence.is_move);
         may_be_kept
-            && (hands_over_data(commands) || commits_block(commands) || is_large())
+            && (hands_over_data(commands) || commits_block(commands) || is_move || is_large())
             && self.may_extend_requests()
     }
 

@@ -77,7 +77,7 @@ impl<'a> OutageWait<'a> {
             Cause::TooFewReplicas | Cause::TimedOut | Cause::NotServing => true,
             // Replicas that have just returned are busy. An overloaded node must still shed load.
             Cause::Overloaded => !session.store().has_admission_queue(),
-            Cause::DiskFull => sequel == Sequel::DueJobPush,
+            Cause::DiskFull => sequel == Sequel::DueJob,
             _ => false,
         };
         if !may_end {

@@ -119,7 +119,7 @@ pub(crate) struct RedisService {
     pub(crate) batches: Arc<CallBatches>,
     pub(crate) blocked: Arc<Blocked>,
     pub(crate) pubsub: Arc<PubSub>,
-    sentinel: Arc<Sentinel>,
+    pub(crate) sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
     pub(crate) removals: Arc<RecentRemovals>,
     pub(crate) refusals: Arc<Refusals>,

@@ -40,6 +40,17 @@ pub(crate) struct SessionRemovals {
     holds_due_job: Cell<bool>,
     /// The number of its writes that outwait an outage after a removal.
     pub(crate) waiting_writes: Cell<usize>,
+    /// The number of [`StoringWrite`]s.
+    storing_writes: Cell<usize>,
+}
+
+/// A running write that may store a removed job.
+pub(crate) struct StoringWrite<'a>(&'a SessionRemovals);
+
+impl Drop for StoringWrite<'_> {
+    fn drop(&mut self) {
+        self.0.storing_writes.update(|count| count - 1);
+    }
 }
 
 /// How a write may store a job that its client has just removed.
@@ -49,8 +60,8 @@ pub(crate) enum Sequel {
     /// It adds elements, and follows only the removals of its own connection.
     Addition,
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
-    /// full disks have room.
-    DueJobPush,
+    /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
+    DueJob,
     /// It follows the removals of every connection from its address, since Celery pops on another. It may
     /// replace data, so its client must be known to wait.
     Block,
@@ -128,22 +139,45 @@ impl Session {
         }
     }
 
-    /// Classifies the commands of a plain request.
-    pub(crate) fn sequel_of(&self, commands: &[Command]) -> Sequel {
-        let is_push = |command: &Command| matches!(WriteKind::of(command), WriteKind::ListPush(_));
-        let is_addition = |command: &Command| {
-            is_push(command)
-                || matches!(WriteKind::of(command), WriteKind::SetAddition | WriteKind::StreamAddition)
-                || matches!(command, Command::SortedSet(SortedSetCommand::Add { .. }))
-        };
+    /// Classifies the commands of a plain request, whose usual latest start is `start_by`.
+    pub(crate) fn sequel_of(&self, commands: &[Command], start_by: Instant) -> Sequel {
         let writes = || commands.iter().filter(|command| !command.is_read());
-        if self.removals.until.get().is_none() || writes().next().is_none() || !writes().all(is_addition) {
-            Sequel::Nothing
-        } else if self.removals.holds_due_job.get() && writes().all(is_push) {
-            Sequel::DueJobPush
-        } else {
-            Sequel::Addition
+        // A write that waits has postponed the `start_by` of the others in its pipeline.
+        let is_soon = |until| start_by < until + self.store().config().wait_max;
+        let follows =
+            self.removals.waiting_writes.get() > 0 || self.removals.until.get().is_some_and(is_soon);
+        if !follows || writes().next().is_none() || !self.is_linearizable() {
+            return Sequel::Nothing;
         }
+        let queues = |write: &Command| is_push(write) || WriteKind::of(write) == WriteKind::SetAddition;
+        let adds = |write: &Command| {
+            queues(write)
+                || WriteKind::of(write) == WriteKind::StreamAddition
+                || matches!(write, Command::SortedSet(SortedSetCommand::Add { .. }))
+        };
+        if self.removals.holds_due_job.get() && writes().all(queues) {
+            Sequel::DueJob
+        } else if writes().all(adds) {
+            Sequel::Addition
+        } else {
+            Sequel::Nothing
+        }
+    }
+
+    /// Marks a write that may store a removed job, until the result is dropped.
+    pub(crate) fn begin_storing(&self, sequel: Sequel) -> Option<StoringWrite<'_>> {
+        (sequel != Sequel::Nothing).then(|| {
+            self.removals.storing_writes.update(|count| count + 1);
+            StoringWrite(&self.removals)
+        })
+    }
+
+    /// Whether the client is storing a job that it has removed, or may be about to.
+    pub(super) fn may_hold_job(&self) -> bool {
+        // A write is marked only once its first attempt has failed.
+        let first_attempt_max = self.store().config().request_timeout * 2;
+        let is_recent = |until| Instant::now() < until + first_attempt_max;
+        self.removals.storing_writes.get() > 0 || self.removals.until.get().is_some_and(is_recent)
     }
 
     /// Whether a write whose usual latest start is `start_by` has followed a removal by its client.
@@ -151,11 +185,7 @@ impl Session {
         let wait_max = self.store().config().wait_max;
         match sequel {
             Sequel::Nothing => false,
-            // A write that waits has postponed the `start_by` of the others in its pipeline.
-            Sequel::Addition | Sequel::DueJobPush => {
-                self.removals.waiting_writes.get() > 0
-                    || self.removals.until.get().is_some_and(|until| start_by < until + wait_max)
-            }
+            Sequel::Addition | Sequel::DueJob => true,
             Sequel::Block => {
                 let Ok(keyspace) = self.keyspace() else { return false };
                 let recent = &self.service.removals;
@@ -166,7 +196,7 @@ impl Session {
         }
     }
 
-    /// Records the success of a [`Sequel::DueJobPush`].
+    /// Records the success of the push of a [due job](Sequel::DueJob).
     pub(super) fn record_queued_job(&self) {
         self.removals.holds_due_job.set(false);
     }
@@ -179,4 +209,8 @@ pub(super) fn takes_job(command: &Command) -> bool {
         Command::SortedSet(SortedSetCommand::Remove(_)) => true,
         _ => command.hands_over_data(),
     }
+}
+
+pub(super) fn is_push(command: &Command) -> bool {
+    matches!(WriteKind::of(command), WriteKind::ListPush(_))
 }

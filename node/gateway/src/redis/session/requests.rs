@@ -1,6 +1,6 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
-use super::removals::{Sequel, takes_job};
+use super::removals::{Sequel, is_push, takes_job};
 use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
@@ -30,6 +30,7 @@ struct AllowedRequest {
     /// Whether it is linearizable, and [takes a job](takes_job).
     takes_job: bool,
     sequel: Sequel,
+    pushes_due_job: bool,
 }
 
 /// A request that was [sent at once](Session::send_at_once).
@@ -90,7 +91,9 @@ impl Session {
         slot: ReplySlot,
     ) -> Option<SentRequest> {
         let request = self.allow(key, commands, start_by, time.instant).ok()?;
-        if request.is_write && self.store().may_have_abandoned_writes() {
+        // A move needs its extension from the first attempt on.
+        if request.sequel == Sequel::DueJob || (request.is_write && self.store().may_have_abandoned_writes())
+        {
             return None;
         }
         let first = self.store().send_at_once(request.of(key, commands), time, slot)?;
@@ -143,8 +146,8 @@ impl Session {
             has_client: persistence.has_client.or(Some(has_client)),
             presence: Some(presence),
             is_patient: persistence.is_patient
-                || (self.follows_removal(request.sequel, request.start_by) && self.is_known_connected()),
-            is_move: request.sequel == Sequel::DueJobPush,
+                || (request.sequel != Sequel::Nothing && self.is_known_connected()),
+            is_move: request.sequel == Sequel::DueJob,
             ..persistence
         }
     }
@@ -169,7 +172,7 @@ impl Session {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
         let takes_job = is_write && keyspace.is_linearizable && commands.iter().any(takes_job);
-        let sequel = if keyspace.is_linearizable { self.sequel_of(commands) } else { Sequel::Nothing };
+        let sequel = self.sequel_of(commands, start_by);
         Ok(AllowedRequest {
             caller,
             keyspace,
@@ -180,6 +183,7 @@ impl Session {
             is_bulk,
             takes_job,
             sequel,
+            pushes_due_job: sequel == Sequel::DueJob && commands.iter().any(is_push),
         })
     }
 
@@ -216,7 +220,7 @@ impl Session {
                 if request.takes_job {
                     self.record_taking(request.keyspace.id, &executed.replies);
                 }
-                if request.sequel == Sequel::DueJobPush {
+                if request.pushes_due_job {
                     self.record_queued_job();
                 }
                 request.is_write.then_some(executed.durable)
@@ -229,6 +233,12 @@ impl Session {
         };
         self.durable.set(self.durable.get().into_iter().chain(durable).min());
         Ok(result?.replies)
+    }
+}
+
+impl SentRequest {
+    pub(crate) fn sequel(&self) -> Sequel {
+        self.request.sequel
     }
 }
 

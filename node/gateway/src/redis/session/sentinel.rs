@@ -39,6 +39,11 @@ pub(crate) struct Sentinel {
 }
 
 impl Sentinel {
+    #[cfg(test)]
+    pub(crate) fn fail(&self) {
+        self.is_failing.store(true, SeqCst);
+    }
+
     /// Notes that a client is being sent to this gateway, whose node was just found ready.
     pub(super) fn expect(&self, visitor: Visitor) {
         self.is_used.store(true, SeqCst);
@@ -113,10 +118,12 @@ impl Session {
         }
     }
 
-    /// Whether the connection must close, so that its client asks for another master.
+    /// Whether the connection must close, so that its client asks for another master. If the majority is
+    /// away, there is none, and a client that holds a job would drop it.
     pub(crate) fn must_move(&self, is_blocking: bool) -> bool {
         self.service.sentinel.is_failing.load(SeqCst)
             && self.origin.get().must_move(is_blocking || self.client.is_subscribed())
+            && (is_blocking || !self.may_hold_job())
     }
 
     /// `ROLE`, with which libraries check the master that a Sentinel has named.

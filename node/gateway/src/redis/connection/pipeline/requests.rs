@@ -7,6 +7,7 @@ use super::{Finished, Pipeline};
 use crate::redis::connection::long_write::LongWrite;
 use crate::redis::connection::work::Origin;
 use crate::redis::outages::OutageWait;
+use crate::redis::session::removals::Sequel;
 use crate::redis::session::{SentRequest, Session};
 use crate::store::{BatchTime, ReplyInbox, StoreError};
 use anser_model::Key;
@@ -30,7 +31,12 @@ pub(super) struct CommandGroup {
 
 impl CommandGroup {
     /// Ends the request with `result`, unless it outwaits the stall, long lock or outage behind its error.
-    async fn finish(self, session: &Session, mut result: Result<Vec<Reply>, StoreError>) -> Finished {
+    async fn finish(
+        self,
+        session: &Session,
+        sequel: Sequel,
+        mut result: Result<Vec<Reply>, StoreError>,
+    ) -> Finished {
         if result.is_err() {
             let attempt = async |start_by| {
                 session.execute_in_order(self.key.clone(), self.commands.clone(), start_by, None).await
@@ -42,7 +48,6 @@ impl CommandGroup {
             result = Box::pin(session.repeat_after_delay(suspects, result, attempt)).await;
             if let Some(write) = self.origins.iter().find(|origin| origin.is_write) {
                 let start_by = session.waits.start_by(write.arrival);
-                let sequel = session.sequel_of(&self.commands);
                 result = Box::pin(OutageWait::new(session).repeat(sequel, start_by, result, attempt)).await;
             }
         }
@@ -98,9 +103,11 @@ impl Pipeline {
         }
         let session = self.session.clone();
         self.tasks.push(async move {
+            let sequel = session.sequel_of(&group.commands, start_by);
+            let _storing = session.begin_storing(sequel);
             let result =
                 session.execute_in_order(group.key.clone(), group.commands.clone(), start_by, None).await;
-            group.finish(&session, result).await
+            group.finish(&session, sequel, result).await
         });
     }
 
@@ -129,8 +136,10 @@ impl Pipeline {
             }
             let session = self.session.clone();
             self.tasks.push(async move {
+                let sequel = sent.sequel();
+                let _storing = session.begin_storing(sequel);
                 let result = session.resume(sent, *failure, &group.key, &group.commands, None).await;
-                group.finish(&session, result).await
+                group.finish(&session, sequel, result).await
             });
         }
         self.tasks.poll(cx)

@@ -88,6 +88,7 @@ fn full_disks_accept_one_push_for_each_due_job_that_a_call_has_taken() {
             assert_eq!(poller.exec(take).await, Frame::Array(vec![Frame::Integer(1), Frame::Integer(0)]));
             assert!(is_error(&producer.run("LPUSH jobs new").await, "OOM"));
             assert!(is_error(&poller.run("SET other value").await, "OOM"));
+            assert!(!poller.run("SADD queues jobs").await.is_error());
             assert_eq!(poller.run(&format!("LPUSH jobs {job}")).await, Frame::Integer(length));
             assert!(is_error(&poller.run("LPUSH jobs new").await, "OOM"));
         }

@@ -1,6 +1,6 @@
 //! The write with which a client stores a job that it has just removed outwaits an outage.
 
-use super::{HANDSHAKE, Onset, is_error, request, run, send};
+use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -122,6 +122,20 @@ fn push_after_a_removal_gets_longer_attempts_from_slow_replicas() {
             poller.fake.round_time.set(Duration::from_secs(round_s));
             poller.fake.delay.set(Duration::from_secs(delay_s));
             assert_eq!(poller.run("LPUSH queue a").await, Frame::Integer(1));
+        });
+    }
+}
+
+#[test]
+fn sentinel_moves_a_client_only_once_it_has_stored_its_job() {
+    for onset in ONSETS {
+        run(async |poller, _, outage| {
+            poller.run("ROLE").await;
+            poller.run("LPOP jobs").await;
+            outage.begin(onset, 20);
+            outage.service.upgrade().unwrap().sentinel.fail();
+            assert_eq!(poller.run("LPUSH queue a").await, Frame::Integer(1));
+            assert_eq!(remaining_output(poller).await, "");
         });
     }
 }
