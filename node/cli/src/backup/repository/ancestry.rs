@@ -27,6 +27,9 @@ pub struct RingHistory {
     /// The random IDs of the last requested changes, oldest first.
     changes: Vec<ChangeId>,
     names: Vec<(KeyspaceId, NameHash)>,
+    /// Whether the writer has been in contact with the cluster since it last saw its state. A rollback stops
+    /// all nodes.
+    pub follows_contact: bool,
 }
 
 type NameHash = [u8; 8];
@@ -45,7 +48,7 @@ impl RingHistory {
             hash.as_bytes().first_chunk().copied().unwrap_or_default()
         };
         let names = keyspaces.iter().map(|(id, name)| (*id, hash(name))).collect();
-        RingHistory { ring_version, changes: changes.to_vec(), names }
+        RingHistory { ring_version, changes: changes.to_vec(), names, follows_contact: false }
     }
 }
 
@@ -55,7 +58,7 @@ impl Ancestry {
         Ancestry { first_generation, ..Ancestry::default() }
     }
 
-    /// Whether only a rollback can have led to the `present` state.
+    /// Whether a rollback has led to the `present` state, or may have.
     pub fn is_undone_in(&self, present: &RingHistory) -> bool {
         let Some(later_versions) = present.ring_version.checked_sub(self.ring_version) else { return true };
         // Each change raises the version, and the ring remembers only the last ones.
@@ -66,7 +69,8 @@ impl Ancestry {
                 Some((_, earlier)) => earlier != name,
                 None => Some(*id) <= self.highest_id,
             };
-        (lacks_change && !may_be_forgotten) || present.names.iter().any(is_reused)
+        (lacks_change && !(may_be_forgotten && present.follows_contact))
+            || present.names.iter().any(is_reused)
     }
 
     /// Whether a rollback has given the ID of an `earlier` keyspace to one of another name.
@@ -91,7 +95,9 @@ mod tests {
     fn ring(version: u64, changes: impl IntoIterator<Item = u64>, keyspaces: &[(u32, &str)]) -> RingHistory {
         let named = |(id, name): &(u32, &str)| (KeyspaceId(*id), KeyspaceName::new(*name).unwrap());
         let changes: Vec<ChangeId> = changes.into_iter().map(ChangeId).collect();
-        RingHistory::new(version, &changes, &keyspaces.iter().map(named).collect::<Vec<_>>(), 1)
+        let history =
+            RingHistory::new(version, &changes, &keyspaces.iter().map(named).collect::<Vec<_>>(), 1);
+        RingHistory { follows_contact: true, ..history }
     }
 
     #[test]
@@ -100,10 +106,13 @@ mod tests {
         past.advance(&ring(4, [1, 2], &[(1, "secret"), (2, "dropped")]));
         past.advance(&ring(5, [1, 2, 3], &[(1, "secret")]));
         let many = || 100..100 + CHANGES_MAX as u64;
+        let unobserved = |history| RingHistory { follows_contact: false, ..history };
         for (case, present, expected) in [
             ("unchanged", ring(5, [1, 2, 3], &[(1, "secret")]), false),
             ("created again", ring(7, [1, 2, 3, 4, 5], &[(3, "secret")]), false),
             ("many changes", ring(69, many(), &[(1, "secret")]), false),
+            ("few unobserved changes", unobserved(ring(7, [1, 2, 3, 4, 5], &[(1, "secret")])), false),
+            ("many unobserved changes", unobserved(ring(69, many(), &[(1, "secret")])), true),
             ("lower version", ring(4, [1, 2, 3], &[(1, "secret")]), true),
             ("same changes made again", ring(5, [7, 8, 9], &[(1, "secret")]), true),
             ("many automatic changes", ring(500, [1, 2], &[(1, "secret")]), true),

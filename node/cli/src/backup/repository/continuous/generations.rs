@@ -146,8 +146,8 @@ pub(super) async fn has_clear_text(
 
 pub(super) fn warn_of_rollback(generation: u64) {
     output::note(&format!(
-        "warning: the cluster has returned to an earlier state, so generation {generation} starts with a full \
-         copy; `anser restore --before` still reaches the earlier points"
+        "warning: the cluster has returned to an earlier state, or has had too many changes to rule that out, so \
+         generation {generation} starts with a full copy; `anser restore --before` still reaches the earlier points"
     ));
 }
 

@@ -32,6 +32,8 @@ const KEYSPACE_BUDGET_MIN: Duration = Duration::from_secs(10);
 const EXPIRY_BUDGET_MIN: Duration = Duration::from_secs(1);
 /// The interval at which the generations that are being written are listed, to find gaps.
 const LIST_INTERVAL: Duration = Duration::from_secs(600);
+/// Within a longer pause between two rounds, the cluster could be rolled back and changed unnoticed.
+const CONTACT_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// The time for the last upload of a writer that stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -43,6 +45,8 @@ pub(super) struct RepositoryWriter<'a> {
     next: Option<Appender>,
     expiry: Option<Expiry>,
     listed_at: Instant,
+    /// Whether nothing has failed since the scope was last read.
+    is_in_contact: bool,
 }
 
 impl<'a> RepositoryWriter<'a> {
@@ -122,7 +126,7 @@ impl<'a> RepositoryWriter<'a> {
         points.copier.select(next.as_ref().unwrap_or(&current).stored.generation);
         points.metrics.publish(&points.render(&current))?;
         let expiry = args.keep_for.map(|keep_for| Expiry::new(repository, keep_for));
-        Ok(RepositoryWriter { points, current, next, expiry, listed_at: Instant::now() })
+        Ok(RepositoryWriter { points, current, next, expiry, listed_at: Instant::now(), is_in_contact: true })
     }
 
     pub async fn run(&mut self) -> Result<(), Failure> {
@@ -183,6 +187,7 @@ impl<'a> RepositoryWriter<'a> {
                 Err(failure) if self.is_displaced() => return Err(failure),
                 Err(failure) => {
                     output::note(&format!("warning: {failure}; trying again"));
+                    self.is_in_contact = false;
                     failures = failures.saturating_add(1);
                     round_retry_pause(failures, self.points.command.args.every)
                 }
@@ -239,6 +244,8 @@ impl<'a> RepositoryWriter<'a> {
     /// Reads the scope again. After a rollback of the cluster, it forgets the saved keyspaces.
     async fn refresh_scope(&mut self) -> Result<(), Failure> {
         let mut scope = self.points.fetch_scope().await?;
+        scope.history.follows_contact =
+            self.is_in_contact && self.points.command.args.every <= CONTACT_INTERVAL_MAX;
         if scope.undoes(&self.current.progress) {
             check_majority(self.points.client).await?;
             scope = self.points.fetch_scope().await?;
@@ -252,6 +259,7 @@ impl<'a> RepositoryWriter<'a> {
             self.points.copier.restart(generation);
             self.points.measured = generation;
         }
+        self.is_in_contact = true;
         self.points.adopt_scope(scope, &self.current.progress).map(drop)
     }
 
