@@ -48,8 +48,8 @@ pub enum RingError {
 
 fn no_majority(alive: usize, voters: usize) -> String {
     let advice = if alive > voters / 2 {
-        ", but too few can vote, because a node that loses its data directory loses its vote; nothing changed; \
-         see `anser cluster accept-loss`"
+        ", but too few can vote now; nothing changed; try again, since they may be busy with other changes; a node \
+         that loses its data directory loses its vote, so if this persists, see `anser cluster accept-loss`"
     } else {
         "; nothing changed; try again later, or see `anser cluster accept-loss` if most of them will never return"
     };
