@@ -77,7 +77,7 @@ impl<'a> OutageWait<'a> {
             Cause::TooFewReplicas | Cause::TimedOut | Cause::NotServing => true,
             // Replicas that have just returned are busy. An overloaded node must still shed load.
             Cause::Overloaded => !session.store().has_admission_queue(),
-            Cause::DiskFull => sequel == Sequel::DueJob,
+            Cause::DiskFull => sequel == Sequel::DueJob && session.removals.holds_due_job.get(),
             _ => false,
         };
         if !may_end {

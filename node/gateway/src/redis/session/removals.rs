@@ -37,19 +37,19 @@ pub(crate) struct SessionRemovals {
     /// The time until which a write follows its last removal.
     until: Cell<Option<Instant>>,
     /// Whether a script has taken members from a sorted set, and no push has succeeded since.
-    holds_due_job: Cell<bool>,
+    pub(crate) holds_due_job: Cell<bool>,
     /// The number of its writes that outwait an outage after a removal.
     pub(crate) waiting_writes: Cell<usize>,
-    /// The number of [`StoringWrite`]s.
-    storing_writes: Cell<usize>,
+    /// The number of [`JobWrite`]s.
+    job_writes: Cell<usize>,
 }
 
-/// A running write that may store a removed job.
-pub(crate) struct StoringWrite<'a>(&'a SessionRemovals);
+/// A running script that may remove a job, or a write that may store one.
+pub(crate) struct JobWrite<'a>(&'a SessionRemovals);
 
-impl Drop for StoringWrite<'_> {
+impl Drop for JobWrite<'_> {
     fn drop(&mut self) {
-        self.0.storing_writes.update(|count| count - 1);
+        self.0.job_writes.update(|count| count - 1);
     }
 }
 
@@ -164,20 +164,18 @@ impl Session {
         }
     }
 
-    /// Marks a write that may store a removed job, until the result is dropped.
-    pub(crate) fn begin_storing(&self, sequel: Sequel) -> Option<StoringWrite<'_>> {
-        (sequel != Sequel::Nothing).then(|| {
-            self.removals.storing_writes.update(|count| count + 1);
-            StoringWrite(&self.removals)
-        })
+    /// Marks a write that may remove or store a job, until the result is dropped.
+    pub(crate) fn begin_job_write(&self) -> JobWrite<'_> {
+        self.removals.job_writes.update(|count| count + 1);
+        JobWrite(&self.removals)
     }
 
-    /// Whether the client is storing a job that it has removed, or may be about to.
+    /// Whether the client may be between the removal of a job and the write that stores it.
     pub(super) fn may_hold_job(&self) -> bool {
         // A write is marked only once its first attempt has failed.
         let first_attempt_max = self.store().config().request_timeout * 2;
         let is_recent = |until| Instant::now() < until + first_attempt_max;
-        self.removals.storing_writes.get() > 0 || self.removals.until.get().is_some_and(is_recent)
+        self.removals.job_writes.get() > 0 || self.removals.until.get().is_some_and(is_recent)
     }
 
     /// Whether a write whose usual latest start is `start_by` has followed a removal by its client.

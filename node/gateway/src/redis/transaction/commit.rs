@@ -105,6 +105,7 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     outgoing.add_script(&call.publications);
     let key = call.key();
     let may_write = !call.is_read_only();
+    let _job_write = (may_write && session.is_linearizable()).then(|| session.begin_job_write());
     let items = [Item::Script(call)];
     let attempt =
         async |start_by| only_reply(on_copies(&Plan::new(session, &items, start_by), key.as_ref()).await);

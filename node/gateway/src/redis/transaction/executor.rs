@@ -88,8 +88,10 @@ impl Block<'_> {
             if may_wait && is_temporary {
                 let sequel =
                     if self.items.iter().any(Item::may_write) { Sequel::Block } else { Sequel::Nothing };
-                // The reply no longer tells an outage from overload.
-                let is_overloaded = self.session.store().has_admission_queue();
+                // The reply does not tell a timeout from overload.
+                let lacks_replicas =
+                    matches!(&ending, Err(Frame::Error(error)) if error.code() == b"NOREPLICAS");
+                let is_overloaded = !lacks_replicas && self.session.store().has_admission_queue();
                 let cause = if is_overloaded { Cause::Overloaded } else { Cause::TimedOut };
                 if Box::pin(outage_wait.outwait(cause, sequel, self.start_by())).await.is_some() {
                     continue;

@@ -104,7 +104,7 @@ impl Pipeline {
         let session = self.session.clone();
         self.tasks.push(async move {
             let sequel = session.sequel_of(&group.commands, start_by);
-            let _storing = session.begin_storing(sequel);
+            let _job_write = (sequel != Sequel::Nothing).then(|| session.begin_job_write());
             let result =
                 session.execute_in_order(group.key.clone(), group.commands.clone(), start_by, None).await;
             group.finish(&session, sequel, result).await
@@ -137,7 +137,7 @@ impl Pipeline {
             let session = self.session.clone();
             self.tasks.push(async move {
                 let sequel = sent.sequel();
-                let _storing = session.begin_storing(sequel);
+                let _job_write = (sequel != Sequel::Nothing).then(|| session.begin_job_write());
                 let result = session.resume(sent, *failure, &group.key, &group.commands, None).await;
                 group.finish(&session, sequel, result).await
             });
