@@ -197,6 +197,7 @@ impl<'a> RepositoryWriter<'a> {
                     return Err(failure);
                 }
                 output::note(&format!("warning: {failure}; trying again"));
+                self.is_in_contact = false;
                 tokio::time::sleep(round_retry_pause(failures.max(1), self.points.command.args.every)).await;
             }
         }
