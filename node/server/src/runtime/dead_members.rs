@@ -101,7 +101,8 @@ impl Observer {
     }
 }
 
-/// The members with a replica of a partition that has none on a live member, in any keyspace.
+/// The members with a replica of a partition that has none on a live member, in any keyspace. So do those
+/// that may be alone with a write, since a member that has been removed was the rest of its majority.
 fn holders_of_last_replicas(record: &Record, is_up: impl Fn(&NodeId) -> bool) -> BTreeSet<NodeId> {
     let is_live = |node: &NodeId| is_up(node) && record.entry(node).is_some();
     let mut profiles = Vec::new();
@@ -115,7 +116,9 @@ fn holders_of_last_replicas(record: &Record, is_up: impl Fn(&NodeId) -> bool) ->
         for partition in (0..record.partitions).map(PartitionId) {
             // An incoming replica does not count: it is incomplete until its move has finished.
             let nodes = || record.placement.replicas(profile, partition).map(|replica| replica.node);
-            if !nodes().any(|node| is_live(&node)) {
+            let live = nodes().filter(is_live).count();
+            let has_removed = nodes().any(|node| record.entry(&node).is_none());
+            if live == 0 || (has_removed && 2 * live < nodes().count()) {
                 holders.extend(nodes());
             }
         }
@@ -157,8 +160,9 @@ pub fn describe_healing(dead: &DeadMember) -> String {
         }
         HealingOutlook::SiteDown => "nothing is re-replicated while its whole data centre is down".to_owned(),
         HealingOutlook::LastReplicas => format!(
-            "it holds the last replicas of some partitions, which cannot be re-replicated; start it or, if it is \
-             permanently lost, see what its removal would destroy with `anser cluster plan remove-dead={name}`"
+            "it may hold the last copy of some data, which its removal or replacement would destroy; start it or, \
+             if it is permanently lost, see the effect with `anser cluster plan remove-dead={name}`, or start a \
+             new node and run `anser cluster replace {name} ADDRESS --dead`"
         ),
         _ => "re-replication is held back".to_owned(),
     }

@@ -140,6 +140,15 @@ fn members_that_are_down_together_can_hold_the_last_replicas() {
 }
 
 #[test]
+fn member_may_be_alone_with_a_write_until_the_replicas_of_a_removed_one_have_moved() {
+    let mut record = cluster(&["a"; 3]);
+    assert!(holders_of_last_replicas(&record, |id| *id == node(0)).is_empty());
+    record.roster.retain(|entry| entry.member.node != node(2));
+    assert!(holders_of_last_replicas(&record, |_| true).is_empty());
+    assert!(holders_of_last_replicas(&record, |id| *id == node(0)).contains(&node(1)));
+}
+
+#[test]
 fn maintenance_delays_healing_but_hides_no_guard() {
     let in_maintenance = |dcs: &[&str]| {
         let change = Change::Maintenance { duration_ms: 7_200_000 };
