@@ -133,3 +133,10 @@ check("a watch that never completes its listing ends", async (fixture) => {
   assert.equal((await watch.next()).value?.key, "a");
   await assert.rejects(watch.next(), anser.Unavailable);
 });
+
+check("a feed outlasts a few long waits for replicas", async (fixture) => {
+  const db = new anser.Client({ urls: [await fixture.serve(503, BUSY, 10_000)] });
+  fixture.open.unshift(db);
+  await assert.rejects(db.keyspace("bank", anser.JSON).feed().next(), anser.Unavailable);
+  assert.equal(fixture.asked.length, 5);
+});

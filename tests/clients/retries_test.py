@@ -66,6 +66,11 @@ class Retries(unittest.TestCase):
         self.assertRaises(anser.Unavailable, bank.get, "a")
         self.assertRaises(anser.Unavailable, self.connect(self.serve(503, BUSY)).put, "a", 1)
 
+    def test_feed_outlasts_a_few_long_waits_for_replicas(self) -> None:
+        db = self.enterContext(anser.Client(anser.Cluster([self.serve(503, BUSY, takes_s=10)])))
+        self.assertRaises(anser.Unavailable, next, db.keyspace("bank", anser.JSON).feed())
+        self.assertEqual(len(self.requests), 5)
+
     def test_repeat_ends_while_the_replicas_recognize_it(self) -> None:
         self.connect(self.serve(504, UNKNOWN, takes_s=4), self.serve(200, {})).put("a", 1)
         self.assertLess(int(self.requests[1][1].removesuffix("ms")), 4000)

@@ -51,6 +51,8 @@ const CONNECT_WITHIN_MS = 2000;
 const REPLY_MARGIN_MS = 2000;
 const UPLOAD_MS_PER_BYTE = 250 / 2 ** 20;
 const AVOID_FAILED_NODE_MS = 30_000;
+/** A node may wait for a feed's replica long after that has returned. So many such waits do not count. */
+const EXCUSED_WAITS_MAX = 3;
 const PAUSE_FIRST_MS = 20;
 const PAUSE_DOUBLINGS_MAX = 6;
 
@@ -108,13 +110,14 @@ export class Nodes {
       "idempotency-key": call.isRepeatable ? randomUUID() : undefined,
     });
     for (const [name, value] of Object.entries(headers)) validateHeaderValue(name, value);
-    const firstStarted = performance.now();
+    let firstStarted = performance.now();
     let repeatUntil = Infinity;
     /** @type {UnknownOutcome | undefined} */
     let doubt;
     /** @type {number | undefined} */
     let ageFrom;
     let failures = 0;
+    let excusedWaits = 0;
     for (let round = 1;; round++) {
       for (const node of this.#byPreference()) {
         const started = performance.now();
@@ -136,6 +139,11 @@ export class Nodes {
           repeatUntil = started + REPEAT_WITHIN_MS;
         }
         failures++;
+        const waitedMs = performance.now() - started;
+        if (call.timeoutMinMs && waitedMs >= call.timeoutMinMs / 2 && excusedWaits < EXCUSED_WAITS_MAX) {
+          excusedWaits++;
+          firstStarted += waitedMs;
+        }
         if (this.isExhausted(failures, firstStarted)) throw doubt ?? outcome;
       }
       await backoff(round, call.signal);

@@ -39,6 +39,8 @@ CONNECT_WITHIN_S = 2.0
 REPLY_MARGIN_S = 2.0
 UPLOAD_S_PER_BYTE = 0.25 / 2**20
 AVOID_FAILED_NODE_S = 30.0
+# A node may wait for a feed's replica long after that has returned. So many such waits do not count.
+EXCUSED_WAITS_MAX = 3
 PAUSE_FIRST_S = 0.02
 PAUSE_DOUBLINGS_MAX = 6
 # Each watch holds a connection. Idle ones expire long before the node closes them.
@@ -103,6 +105,7 @@ class Nodes:
         doubt = None
         untried = self._by_preference()
         failures = 0
+        excused_waits = 0
         while True:
             started = time.monotonic()
             left_s = repeat_until - started
@@ -127,6 +130,10 @@ class Nodes:
                 age_from = started
                 repeat_until = started + REPEAT_WITHIN_S
             failures += 1
+            waited_s = time.monotonic() - started
+            if 0 < call.timeout_min_s / 2 <= waited_s and excused_waits < EXCUSED_WAITS_MAX:
+                excused_waits += 1
+                first_started += waited_s
             if self.is_exhausted(failures, first_started):
                 raise doubt or error
             if not untried:
