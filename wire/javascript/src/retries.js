@@ -142,7 +142,7 @@ export class Nodes {
         const waitedMs = performance.now() - started;
         if (call.timeoutMinMs && waitedMs >= call.timeoutMinMs / 2 && excusedWaits < EXCUSED_WAITS_MAX) {
           excusedWaits++;
-          firstStarted += waitedMs;
+          firstStarted += Math.min(waitedMs, call.timeoutMinMs);
         }
         if (this.isExhausted(failures, firstStarted)) throw doubt ?? outcome;
       }

@@ -160,9 +160,9 @@ pub fn describe_healing(dead: &DeadMember) -> String {
         }
         HealingOutlook::SiteDown => "nothing is re-replicated while its whole data centre is down".to_owned(),
         HealingOutlook::LastReplicas => format!(
-            "it may hold the last copy of some data, which its removal or replacement would destroy; start it or, \
-             if it is permanently lost, see the effect with `anser cluster plan remove-dead={name}`, or start a \
-             new node and run `anser cluster replace {name} ADDRESS --dead`"
+            "it may hold the last copy of some data, which its removal or replacement would destroy; start it if \
+             you can; `anser cluster plan remove-dead={name}` shows the partitions that would be lost, but not \
+             the recent writes; to give the data up, remove it or run `anser cluster replace {name} ADDRESS --dead`"
         ),
         _ => "re-replication is held back".to_owned(),
     }

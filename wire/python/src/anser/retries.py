@@ -133,7 +133,7 @@ class Nodes:
             waited_s = time.monotonic() - started
             if 0 < call.timeout_min_s / 2 <= waited_s and excused_waits < EXCUSED_WAITS_MAX:
                 excused_waits += 1
-                first_started += waited_s
+                first_started += min(waited_s, call.timeout_min_s)
             if self.is_exhausted(failures, first_started):
                 raise doubt or error
             if not untried:
