@@ -22,5 +22,7 @@ def check():
             count = min(len(harness.completed()) + JOBS_BETWEEN_OUTAGES, len(JOBS))
             harness.wait_for("the pollers are busy", lambda count=count: len(harness.completed()) >= count)
             harness.pause([1, 2], OUTAGE_S)
-        harness.wait_for("all jobs are complete", lambda: len(set(harness.completed())) == len(JOBS), WITHIN_S)
+        harness.wait_for(
+            "all jobs are complete", lambda: len(set(harness.completed())) == len(JOBS), WITHIN_S
+        )
     harness.assert_no_duplicates()
