@@ -50,9 +50,10 @@ jobs:
         stages:
           - simulator budgets
           - torture
+          - soak
           - mutations storage fuzzers damage power
           # The kubelets of the stage `kubernetes` need cgroup v1, which these runners lack.
-          - --except simulator budgets torture mutations storage fuzzers damage power kubernetes
+          - --except simulator budgets torture soak mutations storage fuzzers damage power kubernetes
     steps:
       - uses: actions/checkout@v4
         with:
