@@ -31,7 +31,13 @@ const POLL_INTERVAL_MS: u64 = 500;
 const SEED_INTERVAL: Duration = Duration::from_secs(2);
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const UNREADABLE: &str = "cannot read the members from the data directory of an older release; \
-    nothing changed; if it is corrupt, move it away, and the node rebuilds; see deploy/docs/upgrade.md";
+    nothing changed; if the disk is full, free some space; if the directory is corrupt, save its data with \
+    `anser store salvage` and move it away, and the node rebuilds; see deploy/docs/upgrade.md";
+/// The remedies for a roll call that no upgrade of a member can end.
+const ENDLESS_WAIT: &str = "If a member is lost for good, save its disk with `anser store salvage`, and \
+    start this release with its key, its certificate and an empty data directory. If its key is lost too, \
+    reinstall the previous release, and run `anser cluster remove NAME --dead`. If `anser cluster status` \
+    no longer lists this node, it was removed: stop it";
 
 /// Converts the data directory if it has a retired format, and returns whether it had. Waits for as long as a
 /// member may run a retired release.
@@ -142,7 +148,8 @@ impl WaitingNode {
         format!(
             "the data directory has the format of a release before 0.6.0, and stays unchanged until every \
              member runs 0.6.0 or later; waiting for {missing}; upgrade or start them and any member that \
-             joined while this node was down, or reinstall the previous release on this node"
+             joined while this node was down, which their /ready or `anser cluster status` names, or \
+             reinstall the previous release on this node. {ENDLESS_WAIT}"
         )
     }
 }

@@ -130,7 +130,10 @@ fn log_level_change(dir: &Path, space: Space, reserve: u64, level: SpaceLevel) {
             );
         }
         SpaceLevel::Full if space.read_only => {
-            tracing::error!("{dir} is not writable; serving only reads until it is");
+            tracing::error!(
+                "{dir} is not writable; serving only reads until it is; free disk space or, if the file system \
+                 is read-only, stop the node and repair it"
+            );
         }
         SpaceLevel::Full => {
             tracing::error!(

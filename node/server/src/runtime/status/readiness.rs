@@ -15,7 +15,11 @@ pub(super) fn check_replicas(facts: &Facts, quarantined: &[PathBuf]) -> Result<(
         let progress = format!("rebuilding {} of {all} replicas from other nodes", joining - alone);
         return Err(match StalledRebuild::of(facts) {
             _ if facts.space.level != SpaceLevel::Enough => progress + &low_space_reason(quarantined),
-            Some(awaited) => format!("{progress}, and some are stalled: {}", awaited.describe()),
+            Some(awaited) => format!(
+                "{progress}, and some are stalled: {}; start the members that are down; if all are up, see \
+                 `anser cluster accept-loss`",
+                awaited.describe()
+            ),
             None => progress,
         });
     }
@@ -43,7 +47,8 @@ pub(super) fn check_replicas(facts: &Facts, quarantined: &[PathBuf]) -> Result<(
 
 /// The explanation for a rebuild that is blocked by low disk space.
 fn low_space_reason(quarantined: &[PathBuf]) -> String {
-    format!("; there is not enough disk space for them{}", quarantine::space_advice(quarantined))
+    let advice = quarantine::space_advice(quarantined);
+    format!("; there is not enough disk space for them; free or add some{advice}")
 }
 
 /// The reason why a node without a ring record does not serve. `clustered_peer` is a peer in a cluster.
@@ -108,7 +113,7 @@ mod tests {
                 ..of(&[3], 0, 1)
             })
             .unwrap_err()
-            .ends_with("disk space for them")
+            .ends_with("disk space for them; free or add some")
         );
         assert!(ready(&of(&[3], 1, 0)).unwrap_err().contains("restore the data directory"));
         let tree = |partition| TreeId { partition: PartitionId(partition), keyspace: KeyspaceId(2) };
@@ -139,7 +144,7 @@ mod tests {
 
     #[test]
     fn low_space_reason_lists_quarantined_directories() {
-        assert_eq!(low_space_reason(&[]), "; there is not enough disk space for them");
+        assert_eq!(low_space_reason(&[]), "; there is not enough disk space for them; free or add some");
         assert!(low_space_reason(&["/d/data.aside-1".into()]).ends_with("then delete them: /d/data.aside-1"));
     }
 }

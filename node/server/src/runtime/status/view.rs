@@ -25,6 +25,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
+const NO_ADDRESS_REASON: &str = "this node has no address to advertise: the name in [listen] advertise does \
+    not resolve; correct the setting or the DNS record";
+const STALE_REASON: &str = "the data directory is stale: other members know of a newer state; it will be \
+    quarantined and rebuilt once all other members are up and intact; start those that are down; to discard \
+    the directory now, stop this node, save its data with `anser store salvage`, and move it away";
+const CHECKING_REASON: &str = "this node is checking with the other members that its data directory is \
+    current; if this lasts, check the network, [cluster] seeds and the certificate";
+
 /// Implements [`StatusSource`] for a running node.
 pub(crate) struct NodeView {
     pub(crate) me: NodeId,
@@ -81,10 +89,7 @@ impl StatusSource for NodeView {
             return Err(format!("actor {} {} is down", handle.name(), handle.slot()));
         }
         if self.address.now().ip().is_unspecified() {
-            return Err(
-                "this node has no address to advertise: the name in [listen] advertise does not resolve"
-                    .to_owned(),
-            );
+            return Err(NO_ADDRESS_REASON.to_owned());
         }
         let facts = self.switchboard.peers().facts();
         if facts.record.is_none() && facts.directory == Some(DirectoryTrust::Removed) {
@@ -99,24 +104,16 @@ impl StatusSource for NodeView {
         }
         match facts.directory {
             Some(DirectoryTrust::Current) => {}
-            Some(DirectoryTrust::Stale { .. }) => {
-                return Err("the data directory is stale: other members know of a newer state; it will be quarantined and \
-                            rebuilt once all other members are up and intact"
-                    .to_owned());
-            }
+            Some(DirectoryTrust::Stale { .. }) => return Err(STALE_REASON.to_owned()),
             Some(DirectoryTrust::Removed) => return Err(messages::REMOVED_REASON.to_owned()),
-            None => {
-                return Err(
-                    "this node is checking with the other members that its data directory is current"
-                        .to_owned(),
-                );
-            }
+            None => return Err(CHECKING_REASON.to_owned()),
         }
         let shards = actors.replicas.len();
         let serving = facts.serving.values().filter(|serving| **serving).count();
         if serving < shards {
             return Err(format!(
-                "{serving} of {shards} shards are serving; the others are replaying the commit log or have failed"
+                "{serving} of {shards} shards are serving; the others are replaying the commit log or have \
+                 failed; if this lasts for minutes, see the node's log"
             ));
         }
         Ok(())
