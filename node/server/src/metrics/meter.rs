@@ -154,6 +154,9 @@ impl NodeMeter {
         for reason in Rejection::ALL.map(Rejection::words).into_iter().chain(["handshake failed"]) {
             counter!("anser_wire_rejected_total", "reason" => reason).absolute(0);
         }
+        for outcome in ["done", "given_up"] {
+            counter!("anser_ring_moves_total", "outcome" => outcome).absolute(0);
+        }
         for state in ["serving", "joining", "starting"] {
             gauge!("anser_partitions", "state" => state).set(0.0);
         }
