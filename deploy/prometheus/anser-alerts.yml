@@ -140,6 +140,7 @@ groups:
           summary: "{{ $value }} partitions are in the state {{ $labels.state }}, as seen by at least one node"
           what_to_do: "At most half of their replicas are live, or none if they are offline. Start the nodes that `anser cluster status` shows as dead, and stop no other node."
 
+      # It starts to wait when maintenance ends.
       - alert: AnserHealingBlocked
         expr: >-
           max by (guard) (anser_healing_blocked_members{job="anser", guard!="other_replacements"}) > 0
@@ -150,6 +151,7 @@ groups:
           summary: "the guard {{ $labels.guard }} keeps {{ $value }} dead members from being replaced"
           what_to_do: "Their replicas are not re-replicated. The `blocked:` line of `anser cluster status` has the remedy. See deploy/docs/recovery.md."
 
+      # It starts to wait when maintenance ends.
       - alert: AnserRemovalBlocked
         expr: >-
           max(anser_removal_blocked_members{job="anser"}) > 0
@@ -364,7 +366,8 @@ groups:
           summary: "the clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}"
           what_to_do: "Check that NTP is running. Meanwhile the node uses the majority's time. With only two members, each uses its own clock, and values with a TTL may expire early or late."
 
-      # Automatic issuers renew before the last quarter of the lifetime. Nodes before 0.6.0 do not report the lifetime.
+      # The notice is 14 days, but at most the last quarter of the lifetime, since automatic issuers renew before that.
+      # Nodes before 0.6.0 do not report the lifetime.
       - alert: AnserCertificateExpires
         expr: >-
           anser_certificate_expiry_seconds{job="anser"} - time() < 14 * 86400
@@ -397,6 +400,8 @@ groups:
           summary: "{{ $labels.instance }} refuses its new certificate, and keeps the previous one"
           what_to_do: "The node's log has the reason. Correct the issuer, or correct the files before the node restarts."
 
+      # The notice is 14 days, or less for a short validity. It covers only the clients that have connected recently.
+      # Narrow the rule if an external issuer renews their certificates later than that.
       - alert: AnserClientCertificateExpires
         expr: >-
           min by (job) (
@@ -408,6 +413,7 @@ groups:
           summary: "the certificate of a client or operator expires in {{ $value | humanizeDuration }}"
           what_to_do: "`anser cluster status` names it. The issuer renews only the certificates of nodes, so run `anser certs renew NAME`, and restart the application. See deploy/docs/security.md, \"Renewal and expiry\"."
 
+      # The notice of 90 days leaves time for a rotation. Shorten it if an external issuer renews the CA later than that.
       - alert: AnserCaExpires
         expr: min by (job) (anser_ca_expiry_seconds{job="anser"}) - time() < 90 * 86400
         labels: {severity: ticket}
