@@ -1,4 +1,8 @@
 //! A node checks certificates before it adopts them, and everything reads PEM files as people save them.
+//!
+//! I-210: a certificate that passes the verifiers of a handshake is never replaced by one that fails them.
+//!
+//! I-211: a node is not ready while its certificate fails that check and nobody has accepted it.
 
 use anser_quic::{PemPair, certify_node, create_ca, pem};
 use anser_testkit::standalone::Site;

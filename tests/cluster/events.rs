@@ -1,4 +1,6 @@
 //! The record of the cluster's changes, and maintenance windows.
+//!
+//! I-233: clients receive no events, and the console's events name no operator or client.
 
 use crate::access::{issue, run_as};
 use anser_testkit::{SOON, Setup, TestCluster, wait_for};

@@ -1,4 +1,6 @@
 //! `anser store salvage` turns an intact, a quarantined or a damaged directory into a backup that restores.
+//!
+//! I-209: a salvage changes nothing in its directory.
 
 use crate::store_check::contents;
 use anser_testkit::standalone::StandaloneNode;

@@ -1,5 +1,7 @@
 //! The shipped systemd unit allows every system call that a node needs, and denies others without killing the
 //! process. A node tells systemd when it has started, and can check its configuration beforehand.
+//!
+//! I-213: with `require_mount`, a node creates no file unless that volume is mounted.
 
 use anser_testkit::standalone::Site;
 use anser_testkit::{READY_WITHIN, Setup, TestCluster, spawn_confined};

@@ -5,6 +5,9 @@
 //! tables have the size of incompressible data.
 //!
 //! Deliberately absent: the commit log and the read before each write, which do not affect compaction.
+//!
+//! I-106: the bytes that compaction writes per byte of user data are bounded at every write rate. Also
+//! checked by `cargo measure amplification`.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "test code, exported for a benchmark")]
 
 use crate::{Compactor, IDLE_AFTER_MS};

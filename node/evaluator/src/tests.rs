@@ -149,6 +149,8 @@ fn expired_value_is_absent_and_is_deleted_before_its_writes() {
     assert_eq!(evaluate(&snapshot, &["INCR a"]).unwrap().1.writes, [delete, command("INCR a")]);
 }
 
+/// I-432: a gateway refuses a call, before any write, if one of its drafts exceeds the size that the node's
+/// memory target allows. Also checked by `small_node_refuses_a_large_draft_without_effect`.
 #[test]
 fn draft_beyond_the_memory_is_refused() {
     let limits = WorkspaceLimits { draft_bytes_max: 1000, ..WorkspaceLimits::default() };

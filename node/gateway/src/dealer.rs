@@ -140,6 +140,8 @@ mod tests {
         std::iter::from_fn(|| arrivals.next().now_or_never()).collect()
     }
 
+    /// I-255: a new Redis or HTTP connection goes to a thread with the least load from that protocol and from
+    /// peers, and stays there. Also checked by `thread_that_serves_a_peer_gets_fewer_clients`.
     #[tokio::test]
     async fn connection_goes_to_the_thread_with_the_fewest() {
         let dealer = Dealer::new(3);

@@ -1,5 +1,10 @@
 //! Tests of a real issuer and its clients on loopback. Renewals of members need a cluster, and are in
 //! `tests/cluster/join_tokens.rs`.
+//!
+//! I-215: following a missed rotation takes a valid token and a member's key, and yields only that member's
+//! name. Also checked by `tests/cluster/ca_rotation.rs`.
+//!
+//! I-216: a token leads a node to an unknown CA only if that CA is newer than all that the node trusts.
 
 use crate::client::exchange::{ExchangeError, exchange};
 use crate::protocol::{self, Proof, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply};

@@ -1,4 +1,10 @@
 //! A restore outlasts an outage, and its repetition skips only the keys that are still as it wrote them.
+//!
+//! I-461: a restore records that it sets up a keyspace before it changes the ring, so that its repetition
+//! completes the definition.
+//!
+//! I-397: a repeated restore skips a key only if an earlier run had it acknowledged, and a read shows that it
+//! is unchanged.
 
 use super::failures::fill;
 use super::{ONE_NODE, path_in};

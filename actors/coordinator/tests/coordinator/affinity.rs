@@ -48,6 +48,7 @@ fn requests_go_to_the_coordinator_of_their_shard() {
     }
 }
 
+/// I-258: only one coordinator of a node serves a key, whichever ring record has routed the request.
 #[test]
 fn coordinator_refuses_a_key_that_was_routed_by_another_record() {
     let mut owners = BTreeSet::new();

@@ -1,4 +1,7 @@
 //! The copy of a key from nodes 4 to 6 to the data centre of nodes 1 to 3.
+//!
+//! I-237: after the copy of a key, a local majority has every write that a majority of the source site had
+//! before.
 
 use crate::rig::*;
 use anser_model::KeyState;

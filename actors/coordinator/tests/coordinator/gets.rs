@@ -412,6 +412,8 @@ fn reply_despite(mut rig: Rig, get: GetRequest, refusals: &[Refusal], delay_us: 
     panic!("the get was not answered");
 }
 
+/// I-198: a read of a value counts no fallback node if several replicas have reported a hole in the key, and
+/// its level needs one of them.
 #[test]
 fn fallbacks_do_not_hide_the_loss_of_a_quorum() {
     for delay_us in [0, ANSWER_US / 2] {

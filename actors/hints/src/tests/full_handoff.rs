@@ -1,4 +1,7 @@
 //! The full handoff of node 1, after the ring has excluded node 4.
+//!
+//! I-168: a data directory confirms an exclusion only after a majority of each key's replicas has fetched all
+//! that it stored then. Also checked by `actors/membership/src/tests/dead_members.rs`.
 
 use super::*;
 use anser_model::ring::MoveProgress;

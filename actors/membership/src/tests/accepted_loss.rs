@@ -9,6 +9,7 @@ use anser_machine::{Effect, Event, Fact, ReplicaSummary};
 use anser_proto::Body;
 use anser_proto::admin::{AdminReply, AdminRequest};
 
+/// I-401: a node confirms the acceptance of a loss only once all its shards have stored it.
 #[test]
 fn acceptance_is_confirmed_only_once_every_shard_has_stored_it() {
     let mut node =

@@ -1,4 +1,7 @@
 //! When the driver replaces and removes a dead member.
+//!
+//! I-122: the wall clock alone removes no member: the proposer has seen it dead and replaced for
+//! `replace_after`, or for `remove_after` if that is shorter.
 
 use super::harness::{WALL_MS, config, genesis, genesis_of, member};
 use super::single_node::{SingleNode, rumour, sent_gossip};

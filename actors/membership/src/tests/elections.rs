@@ -138,6 +138,8 @@ fn votes_return_to_a_site_in_one_ring_change() {
     }
 }
 
+/// I-226: an election that only spreads the votes gives none to a member that has just restarted or been
+/// suspected.
 #[test]
 fn site_that_keeps_restarting_regains_no_vote() {
     let mut cluster = after_failover(1);

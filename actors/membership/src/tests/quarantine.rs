@@ -1,4 +1,6 @@
 //! A node with an empty data directory beside a quarantined one.
+//!
+//! I-207: a node beside a quarantined directory takes the genesis of a new cluster only on explicit request.
 
 use super::harness::{config, genesis, member};
 use super::single_node::SingleNode;

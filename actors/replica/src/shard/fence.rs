@@ -1,6 +1,7 @@
 //! The GC fence: the age limits below which a shard refuses messages.
 //!
-//! Invariant (I-24): the GC generation never decreases. The fence is persisted with the replica status.
+//! Invariant (I-24): the GC generation never decreases. The fence is persisted with the replica status. The
+//! simulator has no dedicated check.
 
 use anser_model::{GcGeneration, Hlc};
 use serde::{Deserialize, Serialize};

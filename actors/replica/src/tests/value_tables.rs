@@ -1,5 +1,10 @@
 //! Operations on states in value tables: they have the same effects as on inline states (I-103, I-104), and
 //! read the values only if they need them.
+//!
+//! I-103: an operation produces the same log records and replies on a head as on the complete state.
+//!
+//! I-104: no head enters a memtable, the commit log or a message. A state loses its values only on the way to
+//! a receiver that does not store it. Also checked by the type `Stored`.
 
 use super::*;
 use anser_machine::{LogRecord, Separation};

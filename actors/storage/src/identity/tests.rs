@@ -1,4 +1,6 @@
 //! Tests of the identity's text, and of the choice between its copies.
+//!
+//! I-205: from format 12, no fault in one copy of the identity changes the identity of a directory.
 
 use super::IdentityCopy::{Corrupt, Missing, Unreadable, Valid};
 use super::*;

@@ -1,5 +1,7 @@
 //! Writes SSTables into a [`ChunkStore`], for flushes and compactions. An SSTable is live once it has been
 //! synced, together with its value tables and its index copy, and then listed in the manifest (I-100).
+//!
+//! I-146: an SSTable whose keys are out of order is never listed.
 
 use super::chunks::{BUNDLE_CHUNKS, ChunkStore, ChunkWriter};
 use super::index_copy::IndexCopyWriter;

@@ -1,4 +1,7 @@
 //! Tests of the facts about a paused tombstone GC.
+//!
+//! I-114: the walk purges a collection only while every member in its keyspace's data centres is up and holds
+//! no hints. Also checked by `actors/replica/src/tests/updates/tombstone_gc.rs`.
 
 use super::*;
 use crate::GcSchedule;

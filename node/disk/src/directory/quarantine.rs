@@ -1,4 +1,7 @@
 //! Quarantine of untrusted data directories, which are renamed and never deleted.
+//!
+//! I-206: neither a node nor `anser dev` deletes or replaces a quarantined directory. Also checked by
+//! `node/cli/src/dev/layout.rs`.
 
 use super::error::OpenError;
 use crate::durable::sync_dir;

@@ -1,4 +1,7 @@
 //! Tests of the tables that only a pin keeps: they survive rewrites and the migration, and leave no files.
+//!
+//! I-152: a table is dropped once the manifest does not list it and no pin has it. Also checked by
+//! `actors/storage/src/conformance`.
 
 use super::volumes::{flush_groups, volume_files};
 use super::*;

@@ -1,4 +1,6 @@
 //! Simulated power failures: each page written since the last `fdatasync` is randomly kept or lost.
+//!
+//! I-182: a crash or a power failure alone yields no loss record and no quarantine.
 
 mod recorder;
 mod volumes;

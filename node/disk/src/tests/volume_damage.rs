@@ -1,4 +1,6 @@
 //! Tests of volumes that are missing, short or damaged beyond parity, and of faults that cost nothing.
+//!
+//! I-203: a start finds every listed volume that is missing or short.
 
 use super::conformance::{OnDisk, reported_damage};
 use super::volumes::{assert_has, flush_groups, volume_files};

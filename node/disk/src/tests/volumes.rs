@@ -1,4 +1,7 @@
 //! Tests of a store with volumes: damage, garbage, and what a start reads and deletes.
+//!
+//! I-108: a volume, or an old directory's table database, is deleted only after both catalogues have stopped
+//! needing it. Also checked by `migration.rs` and the crash tests.
 
 use super::conformance::reported_damage;
 use super::reclaim::holds_deleted_file;

@@ -1,4 +1,7 @@
 //! Tests of writing, sealing, reading and restoring volumes, without a store.
+//!
+//! I-107: a listed volume is sealed, verified and never changed. The listed volumes hold every byte of every
+//! table that does not await migration. Also checked by `node/disk/src/catalogue/tests.rs`.
 
 use super::*;
 use anser_storage::conformance::shard::noise;

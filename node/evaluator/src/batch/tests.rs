@@ -1,4 +1,7 @@
 //! Batches against real registers, one request at a time.
+//!
+//! I-316: a batch's request that a wait has left little time does not blame the replicas for its timeout,
+//! unless a request has also failed the queue's previous batch.
 
 mod host;
 mod large;
@@ -348,6 +351,8 @@ fn batch_releases_its_locks_before_it_waits_for_memory() {
     }
 }
 
+/// I-433: a gateway runs one batch at a time that writes over 16 MiB, besides the held transactions of
+/// blocks. Also checked by `one_reservation_has_the_turn_until_its_release`.
 #[test]
 fn large_write_waits_for_its_turn() {
     let gateway = Gateway::default();

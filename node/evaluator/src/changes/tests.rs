@@ -163,6 +163,8 @@ fn only_the_last_write_sets_an_expiry_time_and_a_single_one_stays_single() {
     assert_eq!(writes(&["SET a 1 PX 10", "INCR a"])[1..], commands(&["INCR a", "PEXPIREAT a 1010"]));
 }
 
+/// I-263: a command's result depends only on the stream and the time, so a replica repeats an evaluated write
+/// exactly. Also checked by `paged_collection_equals_an_unpaged_one`.
 #[test]
 fn stream_writes_repeat_their_ids_deliveries_and_claims() {
     let fields = vec![("f".into(), "v".into())];

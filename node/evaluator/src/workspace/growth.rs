@@ -40,6 +40,9 @@ mod tests {
     use crate::tests::{ENVIRONMENT, step};
     use crate::{LoadedKeys, WorkspaceLimits};
 
+    /// I-366: a script or block commits while no majority has disk space only if it adds no data, or at most
+    /// 1 MiB while it shrinks a key to which it adds nothing. Also checked by
+    /// `full_disks_refuse_only_the_calls_that_do_more_than_move_data`.
     #[test]
     fn call_is_a_move_if_it_adds_nothing_or_little_while_it_consumes() {
         let part = "x".repeat(512);

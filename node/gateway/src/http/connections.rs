@@ -317,6 +317,7 @@ mod tests {
         second.await.unwrap();
     }
 
+    /// I-256: the HTTP connections of all threads share one limit.
     #[test]
     fn threads_share_the_limit_on_connections() {
         fake::run(|_| fake::done(), async |store, _, fake| fill_two_threads(store, fake).await);

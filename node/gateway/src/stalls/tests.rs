@@ -1,4 +1,8 @@
 //! Tests of the stall rule, with real sockets and both protocols. A stall is a jump of the detector's clock.
+//!
+//! I-365: after a stall, a Redis command that has waited starts, or one without effect runs again, only if
+//! the stall was brief, the input of its connection has not ended, and its library is known to close that at
+//! a timeout. Also checked by `node/gateway/src/redis/transaction/tests/outages/stalls.rs`.
 
 use super::StallDetector;
 use crate::http::{self, AllowedHosts, ApiConfig, ConnectionSource};

@@ -1,4 +1,7 @@
 //! `cmsgpack` and `struct` survive any input, and stay within the limits of a run.
+//!
+//! I-273: `cmsgpack` and `struct` produce the bytes of Redis on x86-64. No input takes them beyond a run's
+//! limits on memory, instructions or nesting. Also checked by `transcript.rs`.
 
 use super::json::run;
 use super::*;

@@ -61,6 +61,9 @@ mod tests {
         assert_eq!(defaults(256 << 20), [1, 1, 1, 2, 4, 8, 8]);
     }
 
+    /// I-279: with the default number of request threads, a key's share of the page cache and of the limits
+    /// on watches is at least that of release 0.5.0. All shares together are at most twice the limit. Also
+    /// checked by `tickets_are_bounded_in_number_and_size`.
     #[test]
     fn default_shares_are_bounded_and_at_least_those_of_release_0_5() {
         const LIMIT: usize = 65_536;

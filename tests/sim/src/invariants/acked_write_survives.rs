@@ -1,4 +1,7 @@
-//! I-3: an acknowledged write is present on some replica, or superseded by a write that is.
+//! I-3: an acknowledged version stays on some replica until it is superseded or expires, unless all its
+//! holders lose their data. With durability `interval`, this holds once it is synced.
+//!
+//! Checks that an acknowledged write is present on some replica, or superseded by a write that is.
 //!
 //! A write acknowledged by less than a majority is exempt if every replica that held it durably at the
 //! acknowledgement has lost its data since. With durability `interval`, a write is exempt if each holder lost

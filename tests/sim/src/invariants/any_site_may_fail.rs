@@ -1,4 +1,5 @@
-//! I-224: a bounded time after an outage, a majority of the voters remains without any one site.
+//! I-224: a bounded time after an outage, the ring can change without any one of three sites, if two of them
+//! have several members.
 //!
 //! Deliberately absent: the product's election and its measure of the spread. The check only counts machines.
 

@@ -1,4 +1,4 @@
-//! I-88: the queues of pub/sub keep their limits, whatever the other members and the gateway do.
+//! I-88: no member or gateway can make a pub/sub backlog or an inbox exceed its limit.
 
 use super::queues_are_bounded;
 use anser_coordinator::{ChannelLimits, Coordinator};

@@ -1,8 +1,15 @@
-//! I-66: the calls of all batches take effect in one serial order, which agrees with real time.
+//! I-66: a call joins its batch before the confirming request begins, and is answered after it, so the order
+//! of all calls agrees with real time. An unknown commit is unknown for all its calls, and none runs again.
+//! Also checked by `guesses_are_confirmed`.
+//!
+//! Checks that the calls of all batches take effect in one serial order, which agrees with real time.
 //!
 //! A call follows the writer of the last item that it has read, and precedes the writer of the next one. The
 //! check builds an order that respects these dependencies, and fails if they form a cycle. The calls on
 //! the baton leave no such dependencies, but in a serial order each finds one baton once that exists.
+//!
+//! I-340: a batch's second pass of inspections begins after its first has ended, after its calls have joined,
+//! and while all its other keys are locked.
 
 use crate::oracle::ledgers::{CallFate, CallHistory, Ledgers};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,9 +1,17 @@
-//! I-81: a state that lasts is reported within five seconds and one loop. Without faults, it is reported
-//! without any ticket expiring.
+//! I-81: a watch reads again, or reads the journals of its range, after at most five seconds plus the time to
+//! obtain a ticket, and so reports any lasting state under the conditions of I-8. In a cluster without
+//! faults, a notice triggers that read.
+//!
+//! Checks that a state that lasts is reported within five seconds and one loop. Without faults, it is
+//! reported without any ticket expiring.
 //!
 //! By I-80, a read reports every state that was acknowledged before it. Under faults it therefore suffices to
 //! bound the time between two reads. I-83: a round of a range in which every replica names its changes counts
 //! as a read of all keys, and its reports are checked like one.
+//!
+//! I-83: once every live replica has named its changes and those keys are read, the reports of a range are as
+//! new as a read of all its keys. If a journal is incomplete or a replica stays silent, the range is
+//! rescanned. Lost notices only delay this.
 
 use super::reports_are_reads::Reported;
 use crate::kernel::{MS, SECOND};

@@ -1,5 +1,6 @@
-//! I-166: once the faults are over, a client's time is close to the nodes' time, however wrong its own clock
-//! is and whatever a wrong node has told it.
+//! I-166: no correction outlasts its cause: a client in use returns to the nodes' time after a step of its
+//! clock, and after a reply from a node with a wrong clock. Also checked by
+//! `wire/proto/src/drivers/client_clock/tests.rs`.
 
 /// The largest allowed error: that of a right node, the client's tolerance, and a round trip.
 const OFF_MS: u64 = 100 + 100 + 10;

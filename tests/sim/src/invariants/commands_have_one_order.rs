@@ -1,4 +1,5 @@
-//! I-49: without faults, the commands that write a key take effect in one order.
+//! I-49: while all coordinators choose the same executor, the commands that write a key take effect in one
+//! order, including a plain `SET` unless its keyspace has timestamp order.
 
 use crate::oracle::{Replay, TypedRequest, comparable_replies};
 use anser_model::Hlc;

@@ -1,5 +1,6 @@
 //! I-163: a call commits the value and the expiry time that its evaluation has left in each key, however much
-//! time passes before the commit, and whatever the clocks show.
+//! time passes before the commit, and whatever the clocks show. Also checked by
+//! `node/evaluator/src/changes/tests.rs`.
 //!
 //! Every confirmed call must therefore find what the evaluation of a latest writer has left. It may also find
 //! nothing, if that content can have expired. Deliberately absent: the moment of an expiry, which depends on

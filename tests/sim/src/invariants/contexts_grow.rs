@@ -1,3 +1,5 @@
+//! I-2: a key state's context covers only writes that are live in that state or have been superseded.
+//!
 //! I-2, as far as one replica shows it: the causal context of a stored key never shrinks, even across
 //! crashes. A shrinking context would let a superseded version return.
 

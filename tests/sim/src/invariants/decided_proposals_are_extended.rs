@@ -1,5 +1,10 @@
 //! I-32: once a quorum has voted for a proposal, all proposals with higher IDs descend from it, directly or
 //! through a collected tombstone.
+//!
+//! I-420: a proposer disregards its replica's proposal only under a ballot that a majority of the other
+//! replicas has promised. The superseding proposal adds no data. Also checked by
+//! `low_space_refuses_only_growth`, `supersession_needs_the_promises_of_a_majority_without_the_proposer` and
+//! `own_proposal_is_superseded_only_under_the_current_promise`.
 
 use super::short_proposal;
 use crate::oracle::Lineage;

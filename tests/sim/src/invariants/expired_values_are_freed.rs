@@ -1,5 +1,8 @@
-//! I-113: while a member is unreachable, every node frees the bytes of an expired value in bounded time. That
-//! includes the unreachable member, and the holders of hints.
+//! I-113: while GC is paused, the expiry walk frees expired values and registers, and erases no key. Also
+//! checked by the scenarios `expired_*` and `tests/cluster/expiry.rs`.
+//!
+//! Checks that while a member is unreachable, every node frees the bytes of an expired value in bounded time.
+//! That includes the unreachable member, and the holders of hints.
 
 use crate::oracle::Oracle;
 

@@ -1,7 +1,13 @@
-//! I-65: a call's reply and writes are those of its last evaluation, which has read only committed states.
-//! A call takes effect once, on all its keys or on none, and a failed one never does.
+//! I-65: no reply, error or message of a batch leaves an unconfirmed guess. At its commit, every used key is
+//! locked or has passed its inspections, and every draft comes from the last evaluation. A script's listing
+//! is not confirmed.
 //!
-//! I-315: its watch fails exactly if the ledger has grown before its place in the serial order.
+//! Checks that a call's reply and writes are those of its last evaluation, which has read only committed
+//! states. A call takes effect once, on all its keys or on none, and a failed one never does.
+//!
+//! I-315: a batch checks a block's watched keys at the block's place in its order. A write by an earlier call
+//! of the batch is a change. In the check, the watch must fail exactly if the ledger has grown before that
+//! place.
 
 use crate::oracle::ledgers::{CallFate, CallHistory, Ledgers};
 

@@ -1,4 +1,8 @@
-//! I-130: without an operator, every gap in a replica set closes in bounded time. The exception is a
+//! I-130: without an operator, every gap with enough sources closes in bounded time, and any other hole
+//! raises an alert. Meanwhile, a key outside the gaps of a quorum is readable. Also checked by
+//! `tests/sim/src/phases/unattended.rs`.
+//!
+//! Checks that without an operator, every gap in a replica set closes in bounded time. The exception is a
 //! partition in which the faults have left a gap without enough sources. Its replicas then raise an alert.
 
 use crate::actor::SHARDS;

@@ -1,4 +1,9 @@
-//! I-82: once the replicas agree, an idle watch causes no append, and that of a range no read. Without
+//! I-82: watching converged replicas writes nothing to their commit logs, and reads no range. Tickets,
+//! waiters and journals are limited in number and size, and expire after their client has gone. Also checked
+//! by the coordinator's `tests/coordinator/watches.rs`, and the replica's `tests/waiters.rs` and
+//! `tests/journals.rs`.
+//!
+//! Checks that once the replicas agree, an idle watch causes no append, and that of a range no read. Without
 //! faults, a change causes no rescan. Waiters, journals and tickets end with their clients.
 //!
 //! Deliberately absent: the limits on their numbers, which only unit tests reach.

@@ -1,5 +1,7 @@
-//! I-165: if all clocks are exact, a blind write that begins after another write was acknowledged replaces
-//! it, whatever the delays. Unlike `blind_writes_supersede_older`, this compares true times, not timestamps.
+//! I-165: a client corrects its clock only by an error that no delay explains. If all clocks are exact, a
+//! blind write that begins at least a millisecond after another write was acknowledged replaces it, under any
+//! delays. Unlike `blind_writes_supersede_older`, the check compares true times, not timestamps. Also checked
+//! by `wire/proto/src/drivers/client_clock/tests.rs`.
 //!
 //! Timestamps count whole milliseconds, so writes within one of each other are exempt.
 

@@ -1,4 +1,7 @@
 //! I-131: a replica gives up only the keys that a fault has destroyed. A bad block never costs a partition.
+//!
+//! I-202: damage to either an index or its copy costs no key, and the node writes that part again. Also
+//! checked by `actors/storage/src/conformance/damage.rs`.
 
 use crate::disk::{Block, Damage, Disk, position_of};
 use crate::oracle::Oracle;

@@ -1,5 +1,15 @@
-//! I-321: while a majority of a key's replicas has disk space, all requests succeed. While it has none,
+//! I-321: while no majority has disk space, a request that adds data fails without effect, and others
+//! continue. A register on a nearly full disk grows only in a proposal that needs this replica. Also checked
+//! by `requests_apply_once`, `actors/coordinator/tests/coordinator/registers/space.rs` and
+//! `actors/replica/src/tests/registers/space.rs`.
+//!
+//! Checks that while a majority of a key's replicas has disk space, all requests succeed. While it has none,
 //! pushes fail without effect, and pops and moves succeed.
+//!
+//! I-421: moves leave compaction its share of the reserve. If other data has taken that share, they add a
+//! bounded size. Also checked by
+//! `growth_stops_before_the_share_of_compaction_and_resumes_once_space_is_free`,
+//! `loan_ends_once_data_has_grown_and_the_disk_has_lost_space` and `loan_counts_the_copies_of_large_jobs`.
 
 use anser_model::types::operation::Reply;
 use anser_proto::client::Failure;

@@ -1,5 +1,11 @@
-//! I-231, I-232: until the time that the operator has asked for, the ring has a maintenance window, and
-//! neither replaces a member nor removes a replaced one by itself.
+//! I-231: during a maintenance window, no member is replaced, and no dead member is removed without a
+//! request.
+//!
+//! I-232: a maintenance window never ends early, whatever the wall clocks say, unless an operator ends it.
+//! Also checked by `actors/membership/src/tests/events.rs`.
+//!
+//! Checks that until the time that the operator has asked for, the ring has a maintenance window, and neither
+//! replaces a member nor removes a replaced one by itself.
 
 use crate::kernel::MS;
 use crate::oracle::Oracle;

@@ -1,5 +1,9 @@
-//! I-85 and I-86: a subscriber receives the messages of one sender once, in order and without a gap. It
-//! misses none between its subscription and the first that it receives.
+//! I-85: no subscription gets a message twice, or two messages of one pub/sub incarnation in the wrong order.
+//!
+//! I-86: a connection that has missed a message gets no later one of that incarnation.
+//!
+//! Checks that a subscriber receives the messages of one sender once, in order and without a gap. It misses
+//! none between its subscription and the first that it receives.
 
 use crate::subscribers::{Sender, Subscriber};
 

@@ -1,4 +1,5 @@
-//! I-46: restarts add no writer, removed entries leave nothing, and absent keys are eventually collected.
+//! I-46: restarts add no writer, removed entries leave nothing, and with all members up absent keys are
+//! collected. Like any put, a plain `SET` in timestamp order can add its minter to the context.
 
 use crate::oracle::{Expected, Oracle, WriterHistory};
 use anser_model::state::CellBody;

@@ -1,3 +1,6 @@
+//! I-15: a move completes only after its target has reported, under the current ring record, that it holds
+//! all required data.
+//!
 //! The purpose of I-15: after a replica set changes, the serving replicas that lack a majority-acknowledged
 //! write are too few to form a read quorum.
 

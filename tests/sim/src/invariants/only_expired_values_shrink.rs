@@ -1,5 +1,10 @@
-//! I-110 and I-112: a replica turns a value into a stub only if its key has been absent for the GC delay, by
-//! a time that two members' clocks have reached. Shrinking changes nothing but the bytes.
+//! I-110: shrinking changes no causal history and no expiry, and merging consults no clock. Equal digests
+//! give equal reads. Also checked by `merges_are_lawful` and `wire/model/src/state/cells/tests/stubs.rs`.
+//!
+//! I-112: a state is shrunk only once it has been due for six minutes of confirmed time.
+//!
+//! Checks that a replica turns a value into a stub only if its key has been absent for the GC delay, by a
+//! time that two members' clocks have reached. Shrinking changes nothing but the bytes.
 //!
 //! The oracle decides whether the key was absent, not `KeyState::due_from_ms`, on which the code under test
 //! relies. That a renewal brings the bytes back (I-111) is part of `updates_survive`.

@@ -1,4 +1,4 @@
-//! I-52: every page advances, and its size is bounded whatever the size of its group.
+//! I-52: each page narrows the remaining range. Its size limits do not depend on the size of the group.
 
 use anser_proto::queries::range::{RangeEntry, RangeListing, RangeReply, RangeRequest};
 

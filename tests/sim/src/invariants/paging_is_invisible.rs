@@ -1,4 +1,4 @@
-//! I-70: the replies of a paged collection equal those of an unpaged one.
+//! I-70: within the limits of a command, paging changes no reply, except for cursors and random choices.
 
 use crate::oracle::collections::{Collections, UnpagedTwin};
 use crate::oracle::is_refused;

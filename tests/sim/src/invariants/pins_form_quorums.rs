@@ -1,5 +1,5 @@
-//! I-161: each partition of a cut is read from pins of one epoch, which include a majority of every replica
-//! set of that epoch.
+//! I-161: each partition is read from intact pins of one epoch, which include a majority of every replica set
+//! of that epoch.
 
 use crate::oracle::Oracle;
 use anser_model::level::ReplicaSite;

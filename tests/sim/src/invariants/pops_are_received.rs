@@ -1,4 +1,9 @@
-//! I-320: a receiver that keeps asking gets the elements that its pop removed, or learns that it removed
+//! I-320: while a receiver asks for a kept reply, it gets that reply, or its request is applied now, whatever
+//! the horizons and the GC floor. A reply is dropped only after its key has been available several times
+//! without a word from its receiver. Also checked by `dead_receivers_stall_nothing` and
+//! `wire/model/src/state/register/tests/kept.rs`.
+//!
+//! Checks that a receiver that keeps asking gets the elements that its pop removed, or learns that it removed
 //! none.
 //!
 //! Its outcome may stay unknown only if its own time has run out, or if it has not reached the key for long,

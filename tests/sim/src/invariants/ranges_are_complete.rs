@@ -1,5 +1,5 @@
 //! I-51: a range query returns each key that exists throughout exactly once and in order, and no key that was
-//! deleted before it began.
+//! deleted before it began. It stops at its limit, and holds under the conditions of I-8.
 //!
 //! Each page must account for the selected keys up to its end, and return no others. The versions of those
 //! keys, or their absence, are then checked as for a scan.

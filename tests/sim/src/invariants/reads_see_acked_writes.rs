@@ -1,5 +1,5 @@
-//! I-8: if their quorums intersect, a get that starts after a put was acknowledged returns that version or
-//! one that superseded it. This implies read-your-writes. Fallback nodes do not count towards a quorum here.
+//! I-8: with R + W > N and no fallback node in either quorum, a read reflects every write acknowledged before
+//! it began. This implies read-your-writes.
 
 use super::{Read, is_known, short_id};
 use crate::oracle::{Oracle, WriteOutcome};

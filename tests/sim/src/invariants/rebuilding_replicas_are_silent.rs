@@ -1,5 +1,8 @@
 //! A replica that has lost its data serves no reads or pages, and neither mints, proposes nor votes, until it
 //! is rebuilt.
+//!
+//! I-14: a replica acknowledges and returns data only in its current epoch. The simulator checks it only
+//! indirectly. Also checked by `acks_survive_replica_loss`.
 
 use anser_proto::consensus::register::RegisterReply;
 use anser_proto::queries::pin::PinReply;

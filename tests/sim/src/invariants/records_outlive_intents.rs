@@ -1,4 +1,8 @@
 //! I-62: the record of a committed transaction outlives all its intents.
+//!
+//! I-370: a deferred release is acknowledged only once it is decided. It waits only while no other request at
+//! its proposer, and no watch, waits for its key. Also checked by
+//! `actors/coordinator/tests/coordinator/registers/deferral.rs`.
 
 use crate::oracle::RunHistory;
 

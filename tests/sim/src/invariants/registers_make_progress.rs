@@ -1,6 +1,9 @@
-//! I-37: once faults stop, requests to registers succeed, and with all members up, tombstones, expired values
-//! and bare promises are collected. Registers with future timestamps, from a skewed clock, are exempt from
-//! collection. So is a job queue that must remember a dropped reply for its receiver.
+//! I-37: once faults stop, requests finish wherever an intact quorum is up. With all members up, tombstones
+//! and expired values are collected. Also checked by the scenarios `register_*`, with a replica down.
+//!
+//! Checks that once faults stop, requests to registers succeed, and with all members up, tombstones, expired
+//! values and bare promises are collected. Registers with future timestamps, from a skewed clock, are exempt
+//! from collection. So is a job queue that must remember a dropped reply for its receiver.
 
 use crate::oracle::Oracle;
 use anser_model::state::register::Register;

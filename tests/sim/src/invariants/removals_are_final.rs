@@ -1,4 +1,8 @@
 //! I-44: removed entries and reset increments never return, not even after tombstone GC.
+//!
+//! I-27: a node whose clock is past an expiry time returns nothing that was written before it, unless a newer
+//! expiry time took over in time. A write stores that expiry, so it then holds on every replica that the
+//! write reaches. Also checked by `updates_survive`.
 
 use crate::oracle::{Expected, TypedHistory};
 use anser_model::KeyState;

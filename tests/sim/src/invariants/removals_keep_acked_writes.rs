@@ -1,4 +1,7 @@
-//! I-167: an automatic removal never takes the last copy of a write that a quorum acknowledged.
+//! I-167: an automatic removal never takes the last copy of a write that was acknowledged at `quorum`,
+//! `local_quorum` or the default level of a keyspace with durability `fsync`: a member stays if it could meet
+//! one of them with its partners alone. Also checked by
+//! `wire/model/src/ring/autopilot/confirmations/tests.rs`.
 //!
 //! The check compares what the nodes store, and shares no code with the product's guard. A write is exempt
 //! only if faults that no member can see have destroyed its other copies: corruption, a crash with durability

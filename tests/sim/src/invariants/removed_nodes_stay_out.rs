@@ -1,5 +1,7 @@
-//! I-17: a removed node learns of its removal from any member that it contacts, and stops serving. No other
-//! node considers itself removed.
+//! I-17: a removed node never reappears in the member list.
+//!
+//! Checks that a removed node learns of its removal from any member that it contacts, and stops serving. No
+//! other node considers itself removed.
 
 use anser_model::NodeId;
 use anser_model::ring::Record;

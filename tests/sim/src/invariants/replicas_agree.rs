@@ -1,6 +1,7 @@
 //! The replicas of a key durably hold byte-identical live versions and cells. This holds within a bounded
 //! time after faults and writes have stopped, without any reads (I-20), and after a read at level all.
-//! Replicas may differ in how long they remember superseded request IDs.
+//! Replicas may differ in how long they remember superseded request IDs. The simulator reports a violation as
+//! `replicas_converge`.
 
 use super::merges_are_lawful::have_equal_cells;
 use crate::oracle::Oracle;

@@ -1,8 +1,13 @@
-//! I-41: a client that awaits each reply, with intersecting quorums, gets the replies of a plain value.
-//! Clocks affect only the moment of expiry.
+//! I-41: one client that awaits each reply, with R + W > N and no fallback node, gets the replies of a plain
+//! value. Clocks affect only the moment of expiry. An *unknown* update counts as a concurrent writer. A plain
+//! `SET` in timestamp order has only I-336.
 //!
 //! Every batch is also checked on its own, whatever ran concurrently: it follows the updates that it must
 //! have read, and its replies and its result are those of a plain value.
+//!
+//! I-249: an unread put is sent only if the coordinator's replica and the executor meet the read level. The
+//! executor mints it only above all timestamps of a key without cells. Also checked by
+//! `unread_put_is_minted_only_above_all_stamps_of_a_key_without_cells`.
 
 use crate::oracle::{Oracle, Replay, TypedRequest, comparable, comparable_replies};
 use anser_model::types::operation::{Command, Entry, Expiry, KeyCommand, Reply, StringCommand};

@@ -1,5 +1,8 @@
-//! I-80: every report of a watch is the result of a read at its level. In a linearizable keyspace, a key's
-//! revisions never decrease.
+//! I-80: a watch reports exactly the differences between consecutive reads at its consistency level. The
+//! reported revisions of a linearizable key never go back.
+//!
+//! Checks that every report of a watch is the result of a read at its level. In a linearizable keyspace, a
+//! key's revisions never decrease.
 //!
 //! After each read, the reports so far must add up to its result. The read itself is checked as for a scan.
 

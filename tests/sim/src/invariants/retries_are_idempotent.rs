@@ -1,4 +1,4 @@
-//! I-6: a request has the visible effect of at most one write, however often it is retried.
+//! I-6: a request has the effect of at most one write, within the retry limits. See "Retries" in the manual.
 
 use super::short_id;
 use crate::oracle::Oracle;

@@ -1,4 +1,5 @@
-//! I-220: a node that is safe to stop takes no quorum with it.
+//! I-220: a node that is safe to stop takes no quorum with it: each default level that can be met with the
+//! node can be met without it, and so can the majority of the voters.
 //!
 //! The check counts the answers that each data centre can give, and shares no quorum arithmetic with the
 //! product. Deliberately absent: partitions with a move in flight, since a count decides no joint quorum.

@@ -1,5 +1,5 @@
 //! I-29: a scan returns each key that exists throughout exactly once, at least as new as a get at its start
-//! would, and no key that was deleted before.
+//! would, and no key that was deleted before. This holds under the conditions of I-8.
 //!
 //! The pages of a scan cover the hash space without overlap, so it suffices that each page is complete within
 //! its range, and has no key outside it.

@@ -1,4 +1,7 @@
-//! I-336: a lone `Set` is stamped above every write of its key that its node has answered, in both orders.
+//! I-336: a plain `SET` is stamped above every write of its key that its node has answered. Exempt are
+//! timestamps over a second ahead of the clock of the node or the executor, those that an executor answered
+//! while its hybrid clock was over a second ahead of the node's clock, and those from before its coordinator
+//! restarted or its clock was set back.
 
 use anser_model::Hlc;
 

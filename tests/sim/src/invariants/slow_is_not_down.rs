@@ -1,4 +1,6 @@
-//! I-48: while disks or a node are slow, but a quorum can answer within the timeout, requests succeed.
+//! I-48: while disks or a node are slow, but a quorum can answer within the timeout, requests succeed in
+//! keyspaces of both modes. A client loses at most one request, and 5 % of the others. The `slow` profiles
+//! check it.
 //!
 //! Each client is judged alone. In a total, the quick requests of the others would hide a client whose every
 //! request times out.

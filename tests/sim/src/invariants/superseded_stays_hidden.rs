@@ -1,3 +1,6 @@
+//! I-22: once a write that superseded a version is acknowledged, no read returns that version, under the
+//! conditions of I-8.
+//!
 //! I-22 without tombstone GC: once a put whose context covers a version is acknowledged, no read with an
 //! intersecting quorum of real replicas returns that version. In particular, deleted data never returns.
 

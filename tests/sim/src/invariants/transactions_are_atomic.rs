@@ -1,5 +1,5 @@
-//! I-61: an intent is installed exactly if its transaction committed. A run that its client takes as failed,
-//! or repeats, never commits.
+//! I-61: a transaction's intents are all installed if it committed, and otherwise none is. A failed or
+//! repeated run never commits.
 
 use crate::oracle::RunHistory;
 

@@ -1,4 +1,5 @@
-//! I-71: every page of a decided tree is decided, undeleted, and in the partition of its collection.
+//! I-71: a tree is installed only after all its pages are decided, and none of them is deleted while it is
+//! current. Every page is in the partition of its collection.
 
 use crate::oracle::collections::Collections;
 use anser_model::Key;

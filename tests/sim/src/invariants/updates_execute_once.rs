@@ -1,4 +1,8 @@
 //! I-43: a request executes at most once, and a failed one never does. An acknowledged one has executed.
+//!
+//! I-250: an unread put that may have been minted keeps its timestamp. Unless its executor has accepted it,
+//! another node mints it only after a read quorum has shown only older timestamps. Also checked by
+//! `newer_stamp_forbids_the_failover_of_an_unread_put`.
 
 use crate::oracle::TypedRequest;
 use anser_model::types::operation::{Command, ListCommand, MapCommand, Reply, SetCommand, StringCommand};

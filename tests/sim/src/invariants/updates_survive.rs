@@ -1,5 +1,11 @@
-//! I-42: an entry or increment stays until a command that saw it removes it, or a later replacement, blind
-//! write or expiry does. Of concurrent entries, the newest is returned.
+//! I-42: an acknowledged entry or increment stays until a command that saw it removes it, or a later-stamped
+//! replacement, blind write or expiry does. Of concurrent entries for one name, the newest is returned.
+//!
+//! I-111: a value wins a merge with its stub, so it survives while one holder does not find it due.
+//!
+//! I-271: a sketch is the union of all its updates that no later write of the whole key or expiry has
+//! removed, and of the sketch that such a write has stored. Also checked by
+//! `concurrent_updates_of_a_sketch_merge_into_their_union`.
 
 use crate::oracle::{
     Expected, Likelihood, Oracle, TypedHistory, WatermarkBounds, WriteOutcome, WriterHistory,

@@ -1,4 +1,10 @@
-//! I-218 and I-219: a node on which `anser leave` has succeeded before its admission never joins.
+//! I-218: once `anser leave` has succeeded on a node without a ring record, its data directory never takes a
+//! record, even after a restart.
+//!
+//! I-219: an applicant that knows that the policy allows it withdraws only once a record has removed its key,
+//! or the cluster has refused it since.
+//!
+//! Checks that a node on which `anser leave` has succeeded before its admission never joins.
 
 use crate::actor::MEMBERSHIP;
 use crate::node::Node;

@@ -1,4 +1,7 @@
 //! Ends the faults, and requires the cluster to recover within bounded time.
+//!
+//! I-16: while a majority of the voters and of each replica set is up, every replica set reaches its target
+//! placement. The simulator checks it as `moves_complete`, once all faults have ended.
 
 use super::conditions::{self, CONVERGENCE_US};
 use super::job_queues;

@@ -1,4 +1,8 @@
 //! The choice of the data centre, port mappings, slow paths, replaced credentials and ended runtimes.
+//!
+//! I-241: with `discover = false`, a client dials only listed addresses.
+//!
+//! I-242: a running client adopts a certificate only after a node has accepted it.
 
 use crate::nodes::Nodes;
 use crate::{FULL_ROTATION, SHORT, counter, put, until};

@@ -1,4 +1,8 @@
 //! Properties of key states over random histories: invariants I-1, I-2, I-4 and I-5.
+//!
+//! I-5: merging is commutative, associative and idempotent. Equal sets of writes produce equal states. The
+//! exception is a request whose copies have different timestamps: replicas converge, but the order of merges
+//! decides whether a superseded copy remains as a sibling.
 
 use crate::histories::{History, Rule, Snapshot, ops};
 use anser_model::KeyState;

@@ -2,6 +2,9 @@
 //!
 //! A new request or gossip message does not compile until [`rule`] lists its senders. A new reply is tested
 //! against the rule of its sub-protocol, since the samples cover every variant.
+//!
+//! I-230: an event's requester is the authenticated sender of the request, and never a name in a message.
+//! Also checked by `tests/cluster/events.rs`.
 
 use super::names::name;
 use super::samples::{bodies, envelope, node};

@@ -156,6 +156,7 @@ mod tests {
         assert!(matches!(translated(Version::THREE, page), Outcome::Failed(Failure::BadContext(_))));
     }
 
+    /// I-266: an older client is never sent the type of streams, and its scans never omit a stream silently.
     #[test]
     fn old_clients_never_get_the_type_of_streams() {
         let key = || Key::new("events").unwrap();

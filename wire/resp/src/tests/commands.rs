@@ -54,6 +54,7 @@ fn error_of_one_stream_does_not_replace_the_deliveries_of_another() {
     assert!(reply().starts_with("-NOGROUP"));
 }
 
+/// I-277: the empty key is always absent. A Redis command that may store data under it is refused.
 #[test]
 fn other_requests_are_parsed_or_refused() {
     replay(include_str!("transcripts/anser.txt"));

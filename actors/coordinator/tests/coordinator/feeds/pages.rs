@@ -123,6 +123,8 @@ fn linearizable() -> Rig {
     rig_of(record)
 }
 
+/// I-298: a page resynchronizes its range unless a majority of the current replicas has answered and is
+/// continuous.
 #[test]
 fn rebuilt_minority_repeats_no_key_and_a_rebuilt_majority_resynchronizes() {
     let mut rig = rig_of(record(3));
@@ -137,6 +139,8 @@ fn rebuilt_minority_repeats_no_key_and_a_rebuilt_majority_resynchronizes() {
     assert_eq!(events(&replicas.read(&mut rig, ALL)), ["a=v", "c=v", "resync"]);
 }
 
+/// I-296: a page skips a changed key only if it is live, and a continuous replica has the merged state in an
+/// unchanged entry.
 #[test]
 fn replica_that_never_had_a_key_does_not_hide_its_delete() {
     let mut replicas = Replicas::default();
@@ -144,6 +148,8 @@ fn replica_that_never_had_a_key_does_not_hide_its_delete() {
     assert_eq!(events(&replicas.read(&mut rig_of(record(3)), ALL)), ["delete a"]);
 }
 
+/// I-297: every state that a page reports, or deletes by a resynchronization, is durable on a majority of
+/// each replica set.
 #[test]
 fn state_of_a_minority_is_durable_on_a_majority_before_it_is_reported() {
     let mut rig = rig_of(record(3));
@@ -223,6 +229,8 @@ fn resynchronization_is_deferred_only_for_a_limited_time_and_if_it_is_avoidable(
     assert_eq!(events(&replicas.read(&mut rig, &[])), ["a=v", "resync"]);
 }
 
+/// I-295: a page is merged from a majority of each replica set, read in one epoch and GC generation. Also
+/// checked by `newer_gc_generation_discards_the_earlier_listings`.
 #[test]
 fn page_of_a_moving_partition_needs_both_majorities() {
     let (record, [leaves, stays, silent, joins]) = moving();

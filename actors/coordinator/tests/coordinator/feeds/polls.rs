@@ -46,6 +46,8 @@ fn polled(sent: &[Envelope]) -> FeedPoll {
     poll
 }
 
+/// I-294: a poll omits a partition only if it is not moving, no shard names it, and a majority has answered
+/// in its epoch.
 #[test]
 fn partition_is_omitted_only_on_the_word_of_a_majority_in_its_epoch() {
     let edit = |n: u8, replica: &mut PolledReplica| match (replica.partition.0, n) {
@@ -71,6 +73,8 @@ fn poll_needs_majorities_and_waits_only_briefly_for_other_shards() {
     assert_eq!(outcome(&rig.pass(ANSWER_US)), Outcome::Failed(Failure::Unavailable { needed: 2, alive: 1 }));
 }
 
+/// I-299: checkpoints are used only with the data centre for which they were taken. A linearizable keyspace
+/// counts all data centres.
 #[test]
 fn local_feed_stays_with_its_site_until_that_is_lost() {
     let local = FeedRequest { site: Some(remote()), ..request(FeedAction::Poll { is_local: true }) };

@@ -69,6 +69,9 @@ fn forwarded_put_that_is_hidden_goes_to_no_other_minter() {
     assert_eq!(outcome(&rig.answer(&forward, Body::ForwardPutReply(reply))), HIDDEN_OUTCOME);
 }
 
+/// I-368: the retry of a put is not acknowledged if its minter's clock is over two seconds ahead of the
+/// coordinator's, or the coordinator's of the SDK's. Also checked by
+/// `retried_put_is_not_acknowledged_by_a_node_whose_clock_is_ahead`.
 #[test]
 fn retry_is_not_acknowledged_by_a_minter_whose_clock_is_ahead() {
     for (retry, clock_ms, is_hidden) in

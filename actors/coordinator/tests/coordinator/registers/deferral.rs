@@ -1,4 +1,7 @@
 //! `Release` and `Forget` that wait to share a round with their key's next request.
+//!
+//! I-371: deferred cleanups are bounded in number and age, and none is deferred while its primary's records
+//! accumulate.
 
 use super::transactions::{HOLDER, acknowledge, id, lease, lock, pass_ms, release};
 use super::*;

@@ -78,6 +78,7 @@ fn context_of_a_collection_has_its_revision_but_is_read_only() {
     assert!(matches!(outcome(&bank.finish(sent)), Outcome::Put(_)));
 }
 
+/// I-265: no stream enters an available keyspace.
 #[test]
 fn streams_need_a_linearizable_keyspace() {
     let value = Value::Collection(Collection::stream([StreamRecord::Header(StreamHeader::default())]));

@@ -1,4 +1,6 @@
 //! Single-step tests of reading an exact point from the pins of a cut.
+//!
+//! I-310: an exact point omits a key only if it is unchanged on a majority of continuous pins.
 
 use super::reading::{numbers, quorum, state_of};
 use super::{BANK, INVALID, answer, ask, reply, rig_of};

@@ -1,4 +1,10 @@
 //! The quorum read that an executor begins when a coordinator in its data centre probes it.
+//!
+//! I-253: a prefetched read serves only the update whose probe began it. Its result outlasts neither a ring
+//! change nor a loss of local data. Also checked by the simulator's `replies_match_plain_values`.
+//!
+//! I-254: a prefetch replaces the read of a batch. A busy key gets none, and an unused one bars the next for
+//! its key until its deadline.
 
 use super::*;
 use anser_machine::{Event, Fact, ReplicaSummary};

@@ -164,6 +164,8 @@ fn minter_of_an_earlier_epoch_gets_a_copy() {
     assert_eq!(sorted(&stores), [(2, "store"), (3, "store")]);
 }
 
+/// I-252: a remote mint is adopted only in its GC generation, and its acknowledgement counts only in its
+/// epoch. Also checked by `minter_of_an_earlier_epoch_gets_a_copy`.
 #[test]
 fn adoption_keeps_the_gc_generation_of_its_mint() {
     let mut store = store();

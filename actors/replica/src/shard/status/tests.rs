@@ -283,6 +283,8 @@ fn slot_with_a_feed_has_its_golden_bytes() {
     assert!((0..slot.len()).all(|length| ReplicaStatus::decode(Some(&slot[..length])).is_none()));
 }
 
+/// I-288: a shard durably discards a replica's number before the replica can lose an entry, and never assigns
+/// that number again. Also checked by `replica_that_returns_from_a_move_is_new`.
 #[test]
 fn save_of_a_loss_discards_only_the_affected_replica_numbers() {
     let survives = |event: &dyn Fn(&mut ReplicaStatus)| {

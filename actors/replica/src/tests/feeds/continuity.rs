@@ -28,6 +28,8 @@ fn check_horizons_after(bench: &mut Bench, ms: u64) {
     bench.timeout();
 }
 
+/// I-289: a shard sends a checkpoint only once its start, its LSN and its replica numbers are durable. Also
+/// checked by `checkpoint_survives_a_power_failure_and_fifteen_starts`.
 #[test]
 fn poll_waits_until_its_numbers_are_durable() {
     let mut bench = started();
@@ -75,6 +77,8 @@ fn checkpoint_survives_a_power_failure_and_fifteen_starts() {
     assert_eq!(continuous(&mut restarted(bench.disk, 17), checkpoint), 0);
 }
 
+/// I-290: no replica is continuous with a checkpoint whose LSN or counter its data directory did not reach in
+/// that start.
 #[test]
 fn restored_directory_is_new_although_it_repeats_lsns_or_numbers() {
     let events: [fn(&mut Bench); 2] = [|bench| put(bench, "k", 1), accept_loss];
@@ -165,6 +169,7 @@ fn feed_keeps_its_markers_until_its_end_is_saved_and_returns_with_new_replicas()
     assert_eq!(continuous(&mut bench, checkpoint), 0);
 }
 
+/// I-291: compaction gets only saved horizons, and no replica is continuous with a checkpoint below one.
 #[test]
 fn horizon_follows_the_retention_across_a_restart_and_is_saved_before_its_use() {
     let mut bench = started();

@@ -62,6 +62,8 @@ fn listings_and_lookups_tell_changed_entries_and_markers_from_old_ones() {
     assert_eq!(flags(&found), expected(&[(0, false), (1, true), (2, true), (3, false)]));
 }
 
+/// I-293: a replica gives a feed only durable states, and none from a hole. Also checked by
+/// `lookup_of_changes_opens_a_hole_and_never_reports_its_key_as_absent`.
 #[test]
 fn changes_are_sent_only_once_they_are_durable() {
     let mut bench = started();
@@ -88,6 +90,7 @@ fn only_full_listings_of_a_feed_yield_to_writes() {
     }
 }
 
+/// I-292: a listing omits unchanged entries only if its replica is continuous when they are read.
 #[test]
 fn listing_of_changes_is_refused_if_its_replica_becomes_new_meanwhile() {
     let (mut bench, checkpoint) = with_flushed_change("value");

@@ -1,4 +1,16 @@
 //! An accepted loss merges the entries that a hole hides.
+//!
+//! I-193: no flush, compaction or restart removes an entry that an open hole hides.
+//!
+//! I-194: an accepted loss merges hidden entries only for the keys without enough sources, and raises their
+//! ballots.
+//!
+//! I-195: the hole of a sole replica waits for an operator, and keeps no other keyspace from serving.
+//!
+//! I-196: after an accepted loss, a rebuild still counts the replicas with holes among its sources.
+//!
+//! I-399: a stored acceptance of a loss lasts until its rebuild ends or its hole has read its keys, and
+//! covers no later loss or hole.
 
 use super::*;
 use crate::tests::rebuild::replacement_config;

@@ -1,4 +1,9 @@
 //! A hole has only the damaged keys, and its sources count for each of them.
+//!
+//! I-190: a hole with known hashes refuses and hides only the keys with those hashes.
+//!
+//! I-192: a key leaves its hole once enough replicas without a hole in that key have been read, and no
+//! earlier.
 
 use super::*;
 use crate::tests::rebuild::replacement_config;

@@ -1,4 +1,10 @@
 //! The repair that closes a hole, and the faults that can interrupt it.
+//!
+//! I-142: no entry that a lost one may have superseded becomes visible, unless an operator accepts the loss.
+//!
+//! I-144: no entry is removed for corruption before its replacement is durable.
+//!
+//! I-145: once a hole is closed, each Merkle leaf equals the sum of its keys.
 
 use super::*;
 

@@ -1,4 +1,6 @@
 //! The holes of lost commit log records.
+//!
+//! I-191: a lost log record has a durable hole before it is flushed, and is flushed before its shard serves.
 
 use super::*;
 use crate::shard::ShardNotice;

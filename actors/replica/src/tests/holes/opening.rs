@@ -1,4 +1,10 @@
 //! What a hole costs, and how the shard behaves until it is filled.
+//!
+//! I-140: a hole answers no read, casts no vote and sends no key until it is durably filled. Every key
+//! outside the holes is served. Also checked by the simulator's `holes_are_silent`.
+//!
+//! I-141: a hole is durable before any state that was merged without its keys. Later writes have a new
+//! instance ID and new writer IDs.
 
 use super::*;
 use crate::tests::listings::all_of;

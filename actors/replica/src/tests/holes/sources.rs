@@ -1,4 +1,6 @@
 //! Holes in transfers: as a source, in a source, in moves and in hints.
+//!
+//! I-143: a replica does not count as a source of the keys in its holes, in a full read or in a Merkle diff.
 
 use super::*;
 use crate::shard::hashes::UNKNOWN_HASH;

@@ -1,4 +1,7 @@
 //! A damaged entry costs nothing if a newer one was durable before its hole opened.
+//!
+//! I-197: a hole omits a key of a bad block only if a newer entry of that key is durable before the hole
+//! opens.
 
 use super::*;
 use anser_machine::DamagedPart;

@@ -144,6 +144,8 @@ fn loan_counts_the_copies_of_large_jobs() {
     assert!((84 * MIB..100 * MIB).contains(&writable_bytes), "{writable_bytes}");
 }
 
+/// I-424: moves that leave no data behind never stand still for good, while compaction can run and each fits
+/// the loan. Also checked by `workers_that_move_large_jobs_drain_their_queue_on_full_disks`.
 #[test]
 fn standstill_renews_the_loan_unless_results_have_used_it_or_compaction_cannot_run() {
     // Compaction's room in MiB before and after the move, and whether the job is finished.

@@ -52,6 +52,8 @@ fn other_nodes_may_only_mint_sets_and_never_request_an_adoption() {
     assert_refused(adopt(&mut bench, 2, 0), Refusal::NotAllowed);
 }
 
+/// I-251: a remote minter's acknowledgement counts only if the coordinator's replica has adopted the state
+/// before any rebuild could miss it. Also checked by `minter_does_not_count_after_a_refused_adoption`.
 #[test]
 fn adoption_is_refused_if_a_rebuild_may_have_missed_the_write() {
     let mut bench = empty();

@@ -1,4 +1,7 @@
 //! Tests of what change feeds need: stored LSNs, listings of changes, and purge markers.
+//!
+//! I-286: a listing of changes has exactly the keys whose newest entry is above the given LSN, and reads no
+//! SSTable without such an entry in its tree.
 
 use super::superseded;
 use crate::compaction::choice::runs;
@@ -137,6 +140,7 @@ impl Fixture {
     }
 }
 
+/// I-282: an entry above its feed's horizon keeps its LSN through flushes, compactions and restarts.
 #[test]
 fn lsns_survive_flushes_compactions_and_restarts() {
     let mut fixture = Fixture::new(feed(0));
@@ -157,6 +161,8 @@ fn lsns_survive_flushes_compactions_and_restarts() {
     assert_eq!(fixture.list(Some(2)), [(3, 4), (4, 5)]);
 }
 
+/// I-283: a flush stores no LSN for a keyspace without a feed. An SSTable without LSNs has no additional
+/// bytes.
 #[test]
 fn keyspace_without_a_feed_stores_no_lsns() {
     let stored = |feeds: FeedHorizons, last: u64| {
@@ -195,6 +201,8 @@ fn page_of_unchanged_entries_is_bounded() {
     assert_eq!(fixture.pages, 2);
 }
 
+/// I-284: a compaction omits a key's newest purge marker only if it has no LSN, or a known horizon has
+/// reached that LSN.
 #[test]
 fn markers_stay_until_a_known_horizon_has_passed_them() {
     let mut fixture = Fixture::new(feed(0));
@@ -230,6 +238,8 @@ fn released_markers_cause_one_compaction() {
     assert_eq!(fixture.list(None), [(21, 21)]);
 }
 
+/// I-285: no write to a tree with a feed is above both its horizon and its reported highest LSN. Also checked
+/// by `anser store check`.
 #[test]
 fn highest_lsn_follows_the_writes_of_its_own_tree() {
     let mut fixture = Fixture::new(Arc::default());
@@ -269,6 +279,7 @@ fn pin_returns_the_lsns_of_its_moment() {
     assert_eq!(Vec::from_iter(found.iter().map(|found| found.entry_lsn.0)), [1, 2, 3, 0]);
 }
 
+/// I-287: damage to an SSTable can affect every tree that has LSNs in it, even one with only purge markers.
 #[test]
 fn loss_of_markers_affects_a_tree_without_keys() {
     let mut fixture = Fixture::new(feed(0));

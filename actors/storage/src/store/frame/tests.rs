@@ -97,6 +97,7 @@ fn damage_that_looks_like_one_bit_is_not_accepted() {
     assert!(scanned(&damaged).is_empty());
 }
 
+/// I-185: a scan accepts only frames with the directory's salt, and only as they were written.
 #[test]
 fn frames_within_values_and_of_other_directories_are_ignored() {
     let inner = encoded(&record(b"inner"), SALT);

@@ -1,4 +1,7 @@
 //! Tests of index copies: their format, their place in the manifest, and their readers.
+//!
+//! I-201: an index copy has every key of its SSTable. From format 12, one commit lists a new SSTable with its
+//! copy, and one drops both. Also checked by `anser store check`.
 
 use super::*;
 use crate::conformance::damage::{sample, sample_hashes};

@@ -148,6 +148,8 @@ fn intact_segments_are_kept() {
     assert_eq!(log.manifest.segments, [0, 1]);
 }
 
+/// I-181: every unflushed record that is known to have been durable is recovered, or replaced by a loss
+/// record. A shard's LSNs have no gap. Also checked by the simulator's `log_losses_are_exact`.
 #[test]
 fn damaged_record_costs_only_its_key_at_every_start() {
     let mut log = TestLog::new();
@@ -169,6 +171,7 @@ fn later_piece_proves_a_loss_that_the_tail_does_not_know() {
     assert_eq!(log.restart(), [written(1), unknown(), written(3)]);
 }
 
+/// I-183: a record that a start has discarded as torn is never recovered later.
 #[test]
 fn torn_group_is_no_loss_and_never_comes_back() {
     let mut log = TestLog::new();
@@ -246,6 +249,8 @@ fn shard_that_no_file_mentions_learns_of_an_unknown_end() {
     assert_eq!(log.restart(), [LossRecord::UnknownEnd.encode()]);
 }
 
+/// I-180: both copies of a slot are durable before its reply and before any later record. A start uses the
+/// newer copy, and repairs the other.
 #[test]
 fn newer_copy_of_a_slot_wins_and_repairs_the_other() {
     let value = noise(1, 40_000);
@@ -271,6 +276,8 @@ fn newer_copy_of_a_slot_wins_and_repairs_the_other() {
     }
 }
 
+/// I-184: the intact records of a damaged log are durable in the new one before the old one is replaced. A
+/// crash during that changes nothing.
 #[test]
 fn crash_at_any_write_of_a_repair_changes_nothing() {
     let mut log = TestLog::new();
@@ -301,6 +308,8 @@ fn interrupted_start_causes_no_false_report_and_no_silent_loss() {
     assert_eq!(RING.read(&log.trees).unwrap().unwrap(), "second");
 }
 
+/// I-186: a start never gives up a slot, or a record that is known to have been durable, because of a read
+/// error.
 #[test]
 fn read_error_never_gives_up_a_record() {
     let awaited_file = |log: &TestLog| {

@@ -1,4 +1,6 @@
 //! Tests that a salvage finds the newest readable states, and marks those that may be stale.
+//!
+//! I-208: a salvage marks every entry that an unreadable one may have superseded.
 
 use super::*;
 use crate::conformance::table_store::MemoryChunks;

@@ -1,4 +1,7 @@
 //! Tests of what surveys find, and of when the shards learn of it.
+//!
+//! I-204: once a volume has lost data, a survey reports all its lost blocks to their shards. Also checked by
+//! `node/disk/src/tests/volume_damage.rs`.
 
 use super::*;
 use crate::conformance::damage::{SAMPLE_KEYS, sample};

@@ -1,4 +1,16 @@
 //! The life cycle of value tables on an in-memory store: flush, reads, compaction, relocation and drops.
+//!
+//! I-100: a value table is complete and durable before one manifest write lists it together with its heads.
+//! Also checked by the crash tests of `node/disk`.
+//!
+//! I-101: every head of a listed SSTable leads to a state with the same key and fingerprint. Also checked by
+//! `anser store check`.
+//!
+//! I-102: a value table is listed until the manifest write that removes its last reference, and is then
+//! dropped unless it is pinned. A read that this interrupts starts again. Also checked by
+//! `actors/storage/src/conformance`.
+//!
+//! I-105: relocation changes no read result and no Merkle sum.
 
 use crate::catalogue::tests::after_each_crash;
 use crate::compaction::Compaction;

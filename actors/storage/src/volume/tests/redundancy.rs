@@ -1,4 +1,7 @@
 //! Tests of the volumes of index copies, of suspect volumes, and of the rewrites that restore redundancy.
+//!
+//! I-200: no volume holds both an index copy and another kind of table. Also checked by the catalogue, at
+//! each commit.
 
 use super::{Fixture, Job, MemoryFiles, SMALL_ROW_BYTES};
 use crate::conformance::damage::{sample, sample_hashes};

@@ -1,4 +1,8 @@
 //! The passes that prove to a returning client that this node has caught up.
+//!
+//! I-238: a catch-up vouches only for writes from before its start, and reads a member of every quorum.
+//!
+//! I-239: a node's repairs for returning clients do not grow with their number.
 
 use super::*;
 use anser_model::KeyspaceName;

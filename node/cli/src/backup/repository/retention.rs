@@ -3,7 +3,7 @@
 //! Invariant (I-307): a generation expires only if it ended before the period, and a later, intact one was
 //! complete by then. That one must have had the same kinds of points throughout the period, for each keyspace
 //! that exists or that it lists. A segment precedes the period only if its date and its
-//! [age](super::Timeline::age_ms) both say so.
+//! [age](super::Timeline::age_ms) both say so. Also checked by `repository/continuous/tests.rs`.
 
 use super::progress::Progress;
 use super::search::{CLOCK_STEP_MS_MAX, end_ms};

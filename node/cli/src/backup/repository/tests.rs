@@ -1,4 +1,9 @@
 //! Tests of the segment format, of conditional creation, and of the choice of a point.
+//!
+//! I-305: a segment is created whole, and never replaced. A writer that finds other bytes under its name
+//! stops.
+//!
+//! I-306: a segment is used only if it has its hashes, its name and its predecessor.
 
 use super::fuzzing::{decode_items, read_segment};
 use super::*;

@@ -2,8 +2,10 @@
 //!
 //! Invariant (I-450): an age exceeds the true one only if the wall clock was set ahead at more than
 //! [`STEPS_IGNORED`] changes of the writer's boot within it. Jumps within a boot never count.
+//!
 //! Invariant (I-480): a wall clock that has jumped back within a boot counts as behind by that much, until it
-//! jumps ahead again or `--misdated` accepts it.
+//! jumps ahead again or `--misdated` accepts it. A point is refused if that could put it after the requested
+//! time. Also checked by `repository/continuous/tests/histories.rs`.
 
 use crate::clock::CLOCK_ERROR_MS_MAX;
 use serde::{Deserialize, Serialize};

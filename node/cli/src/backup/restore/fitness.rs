@@ -1,4 +1,7 @@
 //! Decides whether the target keyspaces can hold the keys of a backup. Performs no I/O.
+//!
+//! I-396: a restore changes nothing until every target has passed its checks. The keys of a pipe are checked
+//! only when they are written. Also checked by `tests/repository/undo.py`.
 
 use super::selection::KeySelection;
 use super::source::OpenedBackup;

@@ -1,7 +1,8 @@
 //! `--delete-others`: finds the selected keys that the backups lack, asks, and deletes them.
 //!
 //! Invariant (I-398): a key is deleted only if it was listed before the question, and the backups have all
-//! keys of its keyspace. Memory does not grow with the number of keys.
+//! keys of its keyspace. Memory does not grow with the number of keys. Deletes follow the restore's last
+//! write. Also checked by `tests/cluster/backup/undo.rs`.
 
 mod spool;
 

@@ -66,6 +66,8 @@ fn notices_loss_after(config: &DiskConfig, record: &Bytes, last_step: impl FnOnc
     records.last().is_some_and(|record| LossRecord::decode(&record.bytes) == Some(LossRecord::UnknownKeys))
 }
 
+/// I-440: unless `sync_witness` is off, a register is reported as durable only once the synced witness covers
+/// its record.
 #[test]
 fn vote_that_is_destroyed_in_a_power_cut_is_reported_by_default() {
     recorder::for_each_seed(0..1, |_| {
@@ -77,11 +79,14 @@ fn vote_that_is_destroyed_in_a_power_cut_is_reported_by_default() {
     });
 }
 
+/// I-485: I-440 also holds for a state with cells, so its loss ends the writer ID.
 #[test]
 fn collection_update_that_is_destroyed_in_a_power_cut_is_reported_by_default() {
     recorder::for_each_seed(0..1, |_| assert!(notices_loss(&config(), &set_update())));
 }
 
+/// I-486: unless `sync_witness` is off, a slot is reported as saved only once the synced witness covers it
+/// and all earlier records.
 #[test]
 fn slot_never_silently_outlives_an_earlier_record() {
     recorder::for_each_seed(0..1, |_| {
@@ -100,6 +105,7 @@ fn has_durable_reply(node: &Node) -> bool {
     replies.iter().any(|(_, _, reply)| matches!(reply, Feedback::Durable { .. }))
 }
 
+/// I-441: groups are answered in their order, so no later reply overtakes a sync of the witness.
 #[test]
 fn later_groups_are_written_but_not_answered_while_the_witness_stalls() {
     recorder::for_each_seed(0..1, |_| {

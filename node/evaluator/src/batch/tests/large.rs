@@ -83,6 +83,8 @@ fn large_run_locks_no_further_key_once_its_client_has_left() {
     assert!(matches!(gateway.outcomes()[..], [CallOutcome::Failed(_)]));
 }
 
+/// I-380: once tombstone GC has separated the passes of a large batch, no further GC run starts while that
+/// batch renews its lease. Also checked by `renewal_delays_new_gc_runs_on_request_and_for_a_short_time`.
 #[test]
 fn call_with_too_many_absent_keys_to_lock_delays_tombstone_gc() {
     for first_step in ["INCR a", "GET a"] {
@@ -96,6 +98,8 @@ fn call_with_too_many_absent_keys_to_lock_delays_tombstone_gc() {
     }
 }
 
+/// I-381: a large call continues after its client has left if most of the keys that it changes are deleted,
+/// or exist and are undeclared. Also checked by `update_of_a_backlog_continues_after_its_client_has_left`.
 #[test]
 fn cleanup_continues_after_its_client_has_left() {
     for (old_keys, is_completed) in [(1100, true), (100, false)] {

@@ -1,4 +1,8 @@
 //! Tests of the encoding and the charge of JSON responses.
+//!
+//! I-172: a large reply is charged before it is encoded, and until it is sent. Its encoding yields. Only a
+//! request without effect is refused for lack of room. Also checked by `http/batch/tests.rs` and
+//! `redis/connection/tests/large_replies.rs`.
 
 use super::{BUFFERED_BYTES_MAX, INLINE_BYTES_MAX, JsonBody, STEP_BYTES};
 use crate::http::buffers::Buffers;

@@ -1,4 +1,6 @@
 //! Tests of the memory of watches, against a scripted coordinator.
+//!
+//! I-173: the keys that HTTP watches know stay within one limit, apart from a fixed allowance for each watch.
 
 use super::range::HttpRangeWatch;
 use crate::http::buffers::Buffers;

@@ -75,6 +75,12 @@ fn pops_of_all_threads_are_sent_as_one_batch_even_if_the_last_client_leaves() {
     );
 }
 
+/// I-267: a node gives turns in the order in which commands began, and withholds an element for each turn
+/// that outlasts a count. A new blocking pop leaves a key alone unless it has more elements than earlier
+/// clients, and a woken one tries its keys in order. It times out only after it has seen each key empty. Also
+/// checked by `newcomer_takes_only_what_the_waiting_clients_leave`, `woken_pop_prefers_its_first_key`,
+/// `command_that_has_yielded_to_a_stuck_client_does_not_time_out_beside_an_element` and
+/// `count_during_a_turn_lets_no_later_client_race_for_the_same_element`.
 #[test]
 fn client_keeps_its_rank_although_a_later_one_joins_first() {
     fake::run(

@@ -231,6 +231,8 @@ mod tests {
         );
     }
 
+    /// I-275: a shared subscription gets a keyspace's message, and counts for that keyspace, only if its
+    /// client may read it.
     #[test]
     fn shared_subscriber_gets_only_the_keyspaces_that_it_may_read() {
         let config = Config { channels: ChannelScope::Shared, ..fake::config() };

@@ -133,6 +133,8 @@ pub(crate) async fn run_on<R: Send + 'static>(
 mod tests {
     use super::*;
 
+    /// I-259: shards run on request threads only one to one, and only if they are as many as the CPUs call
+    /// for.
     #[test]
     fn shards_share_threads_only_in_pairs_that_cover_the_cpus() {
         for (threads, shards, cpus) in [(1, 1, 1), (1, 1, 2), (3, 3, 2), (3, 3, 4), (16, 16, 64)] {

@@ -1,7 +1,8 @@
 //! Passes operators' requests for a renewal to the renewal task, and its results back.
 //!
 //! Invariant (I-214): after a request, the state is pending until an attempt that began later has ended. An
-//! earlier attempt may have reached the issuer before the operator changed its CAs.
+//! earlier attempt may have reached the issuer before the operator changed its CAs. An attempt succeeds only
+//! once its certificate is in use.
 
 use anser_proto::certificate::RenewalState;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -103,6 +103,8 @@ mod tests {
         record.meets_any_read_level(&DcName::new("a").unwrap(), |node| answering.contains(&node.0[0]))
     }
 
+    /// I-248: a ready member passes `/ready?levels` exactly while it can meet the default read level for some
+    /// partition of some keyspace. Also checked by `one_readable_keyspace_is_enough`.
     #[test]
     fn isolated_site_meets_only_local_read_levels() {
         let table = [

@@ -90,6 +90,7 @@ mod tests {
     use crate::ring::autopilot::guard::{Guard, HeldHealing, HeldRemoval};
     use crate::ring::samples::{entry, genesis};
 
+    /// I-227: nothing that waits for a whole site advises the removal of its members.
     #[test]
     fn removal_is_advised_only_while_the_site_of_the_member_runs() {
         let record = genesis(vec![entry(1, "dc1"), entry(2, "dc2"), entry(3, "dc2"), entry(4, "dc3")], 16);

@@ -1,4 +1,9 @@
 //! The events of each kind of change, their bounds, and their encoding.
+//!
+//! I-228: every change of members, voters, keyspaces, rights, join policies or maintenance has an event in
+//! the same ring record. Also checked by `actors/membership/src/tests/events.rs`.
+//!
+//! I-229: the events have a bounded size, and only an operator's event displaces an operator's event.
 
 use crate::key::KeyspaceName;
 use crate::ring::samples::{changed, entry, genesis, node, settled, some};

@@ -21,6 +21,8 @@ fn fnv1a(bytes: &[u8]) -> u64 {
         .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
 
+/// I-270: the same elements give a sketch the same buckets and count as in Redis 7.2, and each reads the
+/// strings of the other.
 #[test]
 fn strings_and_counts_equal_those_of_redis() {
     for (elements, count, length, checksum) in [

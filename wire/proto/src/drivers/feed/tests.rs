@@ -1,4 +1,6 @@
 //! Tests of the driver against scripted replies, and of the cursor's format.
+//!
+//! I-300: a round adopts only checkpoints of its first poll, and none that covers an unread change.
 
 use super::*;
 use crate::checkpoint::Checkpoint;
@@ -124,6 +126,7 @@ fn missed_by_last(batch: &RawBatch) -> Vec<u16> {
     (0..PARTITIONS).filter(|partition| checkpoint.has_missed(PartitionId(*partition))).collect()
 }
 
+/// I-301: a batch has whole pages in the order of their positions, and its cursor follows the last.
 #[test]
 fn concurrent_pages_are_reported_in_order() {
     let mut cluster = Cluster::at(10, false);
@@ -185,6 +188,7 @@ fn new_shard_advances_and_lists_its_missed_partitions() {
     assert_eq!(missed_by_last(&cluster.read(after(&first), 100)), [5, 6, 7]);
 }
 
+/// I-302: after a failure, a feed continues from the cursor of its last batch.
 #[test]
 fn failed_page_is_read_again_after_the_pages_before_it() {
     let cluster = Cluster { failing: Some(2), ..Cluster::at(20, true) };
@@ -245,6 +249,7 @@ fn checkpoints_of_former_shards_are_dropped() {
     assert_eq!(lsns(&cluster.read(caught_up(), 100)), [20, 20]);
 }
 
+/// I-303: a cursor is accepted only for its cluster and keyspace, and for parts within its own.
 #[test]
 fn cursor_is_valid_only_within_its_keyspace_and_part() {
     let part =

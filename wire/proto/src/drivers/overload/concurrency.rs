@@ -6,7 +6,9 @@
 //!
 //! The limit follows the latency. A fixed one would be too high for a slow node, or too low for a long link.
 //!
-//! Invariant (I-246): the limit grows only while it is used and the replies show no long queue.
+//! Invariant (I-246): the limit grows only while it is used and the replies show no long queue. Further
+//! requests wait in the client, and exceed it only after a stall, or in a burst on a long link. Also checked
+//! by `wire/client/src/transport/slots.rs`.
 
 use crate::Tick;
 

@@ -1,4 +1,10 @@
 //! Tests of the choice of a site. Candidates 0 to 2 are at home, 3 to 5 in `b`, and 6 to 8 in `c`.
+//!
+//! I-234: a request at a local level leaves its serving site only if that has failed, and never with
+//! `site_failover = false`.
+//!
+//! I-236: a client returns only when its own site has its acknowledged writes. After the faults, it does so
+//! under steady writes. Also checked by the simulator's `clients_return_home`.
 
 use super::NodeHealth::{Overloaded, Silent, Up};
 use super::*;

@@ -5,6 +5,8 @@
 //! since a draft can replace an expired value or be expired itself.
 //!
 //! Deliberately absent: reading a key twice. Another quorum of pins may have another undecided proposal.
+//!
+//! I-311: at an exact point, one answer gives a primary its content and decides its drafts.
 
 mod exact;
 

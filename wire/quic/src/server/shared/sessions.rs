@@ -173,6 +173,7 @@ impl ClientSession {
 mod tests {
     use super::*;
 
+    /// I-257: each thread of the gateway has its own session number, which no connection gets.
     #[test]
     fn no_connection_gets_the_number_of_a_gateway_thread() {
         assert_eq!(session_of_thread(0), LOCAL_SESSION);

@@ -1,4 +1,12 @@
 //! Connections whose dialler changes its address, and packets with a forged source (I-243 to I-245).
+//!
+//! I-243: a connection follows its dialler to a new address, and stays there only if the dialler answers a
+//! challenge. Also checked by `tests/torture/forgery.py`.
+//!
+//! I-244: an open connection sends unvalidated addresses only its fixed allowance, and a share of its
+//! endpoint's budget.
+//!
+//! I-245: a node dials, and attributes requests to, no source address that a handshake has not validated.
 
 use super::network::{Faults, SentDatagram};
 use super::{CLIENT, PORT, Process, Simulation, advance, credentials, host, ms, simulate};

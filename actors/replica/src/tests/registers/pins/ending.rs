@@ -1,4 +1,7 @@
 //! A pin ends after its lease, on low disk space, on corruption and with its shard.
+//!
+//! I-153: a pin ends after its lease, before the disk's reserve is used, and on corruption. Also checked by
+//! the simulator's `pins_end_in_time`.
 
 use super::*;
 use anser_proto::queries::pin::PIN_LEASE_US;

@@ -1,4 +1,7 @@
 //! A hold queues every change to its keyspaces, and nothing else, for a bounded time.
+//!
+//! I-151: holds pause a shard's writes for at most a second at a time, and for a bounded share of the time.
+//! They cause no refusal. Also checked by the simulator's `pins_end_in_time`.
 
 use super::*;
 use std::collections::BTreeSet;

@@ -1,4 +1,7 @@
 //! A pin returns the states of its hold, whatever happens to the shard afterwards.
+//!
+//! I-150: while a pin's hold lasts, the pinned replicas keep their epochs and equal the pin. Reads of a pin
+//! return that state, or fail. Also checked by the simulator's `pins_show_the_cut`.
 
 use super::*;
 use anser_model::types::pages::STEP_PAGES_MAX;

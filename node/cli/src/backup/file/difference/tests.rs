@@ -1,4 +1,8 @@
 //! Chains of incremental backups in real files: their contents, their size, and their damage.
+//!
+//! I-90: a chain yields exactly the keys that its last scan returned.
+//!
+//! I-91: a chain with a missing, damaged or foreign file is refused.
 
 use super::*;
 use crate::backup::format::{BackupHeader, BackupSummary, BadBackup, BaseId};

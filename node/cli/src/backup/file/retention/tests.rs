@@ -1,4 +1,6 @@
 //! Which files `--keep` deletes, night after night.
+//!
+//! I-92: retention leaves every remaining backup in the directory restorable.
 
 use super::*;
 use crate::backup::format::{BackupEncoder, BackupHeader, BackupSummary, BaseId};

@@ -1,7 +1,8 @@
 //! Appends segments to one generation. It holds one segment, which is open, closed or sealed.
 //!
 //! Invariant (I-304): a stored cursor covers only batches that end in its segment or an earlier one. Every
-//! method may fail or be cancelled; [`Appender::recover`] then repeats an upload with the same bytes.
+//! method may fail or be cancelled; [`Appender::recover`] then repeats an upload with the same bytes. An
+//! abandoned batch is never continued. Checked by `continuous/tests.rs`.
 
 mod health;
 mod keyspaces;

@@ -2,8 +2,10 @@
 //!
 //! Invariant (I-385): it yields a time only while this machine's clock and the nodes' agree, and while the
 //! repository is not dated ahead of both. Its times never go back, across all generations.
-//! Invariant (I-451): only `--misdated` with the newest generation sets them back, or clears the doubt
-//! about a clock that has jumped back. It starts a generation and an epoch.
+//!
+//! Invariant (I-451): only `--misdated` with the newest generation sets them back, or clears the doubt about
+//! a clock that has jumped back. It starts a generation and an epoch. Also checked by
+//! `repository/continuous/tests/wrong_clocks.rs`.
 
 use crate::backup::repository::{MachineTime, Preamble, Timeline};
 use crate::clock::{CLOCK_ERROR_MS_MAX, disagreement, now_ms};

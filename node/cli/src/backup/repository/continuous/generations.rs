@@ -1,7 +1,7 @@
 //! Decides which generations a writer continues, and when it starts another.
 //!
 //! Invariant (I-308): a writer adds neither another cluster's data to a repository, nor plain segments to an
-//! encrypted one.
+//! encrypted one. Checked by `continuous/tests.rs`.
 
 use super::clock::RepositoryTime;
 use super::scope::BackupScope;

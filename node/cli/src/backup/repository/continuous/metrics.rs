@@ -1,7 +1,7 @@
 //! The writer's Prometheus metrics, on a port or in a file.
 //!
 //! Invariant (I-309): they name only stored points. They are times and not ages, so that the file of a dead
-//! writer still raises the alert.
+//! writer still raises the alert. The same holds for the writer's output. Checked by `continuous/tests.rs`.
 
 use super::RepositoryCommand;
 use super::appender::Appender;

@@ -1,5 +1,13 @@
 //! Checks the choice of points, and retention, on seeded [histories](history) with wrong clocks, killed
 //! writers, failing keyspaces, damage and missing objects. The survey reads real segments from a directory.
+//!
+//! I-390: no restored point ended after the requested time. A time that two generations claim is refused,
+//! unless the user names one.
+//!
+//! I-391: a restore fails, after restoring the rest, if a selected keyspace does not get its last point of
+//! the requested time, or if the access rules of that time are lost. Segments that retention may have deleted
+//! only make the point incomplete. Also checked by `restore/point/tests/shortfalls.rs` and
+//! `restore/point/tests/absences.rs`.
 
 mod history;
 

@@ -1,4 +1,6 @@
 //! Tests of a store against servers on loopback that have the traits of real providers.
+//!
+//! I-395: an object of a bucket counts as missing only if a successful listing lacks it.
 
 use super::*;
 use std::sync::Mutex;

@@ -1,4 +1,9 @@
 //! Restores points from repositories in a directory, without a cluster.
+//!
+//! I-313: a restore writes nothing before it has verified every segment of its points.
+//!
+//! I-314: a restored key has its last record in a finished batch, unless a later batch has resynchronized its
+//! position.
 
 mod absences;
 mod access;

@@ -242,6 +242,8 @@ mod tests {
         Value::Array(Vec::from_iter(item))
     }
 
+    /// I-281: a copy of a stream reads the positions of its groups first and its last ID last, so it skips no
+    /// delivery and reuses no ID.
     #[test]
     fn busy_stream_is_copied_without_a_skipped_delivery_or_a_reused_id() {
         let mut last = 2;

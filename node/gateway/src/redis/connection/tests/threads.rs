@@ -169,6 +169,7 @@ fn message_that_arrives_during_a_turn_precedes_the_next_reply() {
     }
 }
 
+/// I-276: a client's own message follows the reply of the command that published it.
 #[test]
 fn message_follows_the_reply_of_the_command_that_publishes() {
     for (input, replies) in

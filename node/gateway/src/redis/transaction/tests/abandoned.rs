@@ -1,4 +1,9 @@
 //! A command whose client has left never undoes a later write through the same node.
+//!
+//! I-334: a gateway's write starts only after the writes to its key have ended whose clients it has seen
+//! leave, unless those are large and it commutes with them. An abandoned script fails if a later write has
+//! started on one of its undeclared keys. Also checked by
+//! `only_a_write_that_commutes_with_the_block_goes_ahead_of_it`.
 
 use super::threads::{Fault, run, run_with_faults};
 use super::{Client, is_error, request};

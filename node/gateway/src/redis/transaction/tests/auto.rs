@@ -1,4 +1,8 @@
 //! Which blocks are transactions with `multi = "auto"`, and which run per key.
+//!
+//! I-170: by default, a `MULTI` block in a linearizable keyspace runs per key only for a listed reason, never
+//! because of contention or a fault. If the block first ran as a transaction, that attempt has had no effect.
+//! See "Blocks that cannot be transactions" in the manual.
 
 use super::threads::{Fault, run_with_faults};
 use super::{Client, Request, Setup, eval, is_error, request};
@@ -95,6 +99,8 @@ fn full_disks_accept_one_push_for_each_due_job_that_a_call_has_taken() {
     });
 }
 
+/// I-422: a move that lacks disk space waits without locks and without effect, as long as its client is
+/// connected. Also checked by `move_outwaits_the_contention_that_the_refusal_of_another_has_caused`.
 #[test]
 fn moves_wait_for_room_without_locks_and_others_fail() {
     let is_full = Rc::new(Cell::new(false));
@@ -149,6 +155,7 @@ fn move_outwaits_the_contention_that_the_refusal_of_another_has_caused() {
     });
 }
 
+/// I-423: a gateway has the reply to a large addition kept, so that one in doubt gets a definite answer.
 #[test]
 fn large_push_in_doubt_learns_that_full_disks_have_refused_it() {
     let fault = |execute: &ExecuteRequest| {

@@ -1,4 +1,7 @@
 //! The client that has waited longest gets the first element, also if its pop is slower than a later one.
+//!
+//! I-330: the pop of a blocked client is sent after those of the node's earlier turns have ended, or behind
+//! them in one batch, unless one of them has stalled.
 
 use super::streams::delivered;
 use super::threads::{Fault, block, popped, run, run_with_faults, run_with_service};

@@ -1,4 +1,6 @@
 //! A consumer gets all the entries that it has asked for, or else an error.
+//!
+//! I-332: a read of pending entries without `COUNT` returns all of them, or fails.
 
 use super::streams::delivered;
 use super::threads::{Fault, run_with_faults};
@@ -58,6 +60,8 @@ fn entry_counts(reply: &Frame) -> Vec<usize> {
     elements(reply).iter().map(|stream| elements(&elements(stream)[1]).len()).collect()
 }
 
+/// I-331: a consumer gets every entry that its read has made pending, or else `UNKNOWN` or a closed
+/// connection.
 #[test]
 fn read_of_several_streams_reports_an_unknown_delivery() {
     run_with_two_streams(forgotten, async |client, is_failing| {

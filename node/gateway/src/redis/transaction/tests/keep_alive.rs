@@ -1,4 +1,7 @@
 //! The client of a long block gets replies while it waits for that of `EXEC`.
+//!
+//! I-411: the deferred `QUEUED` replies of a block precede every later reply. A client that waits for them
+//! gets them after a short pause.
 
 use super::Client;
 use super::threads::run;

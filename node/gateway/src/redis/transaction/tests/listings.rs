@@ -1,4 +1,7 @@
 //! `KEYS` and `SCAN` in scripts.
+//!
+//! I-274: an evaluation that has lacked a listing has no effect. Its call scans while it holds no lock, and a
+//! listing shows the call's own writes.
 
 use super::{Client, Setup, eval, is_error, request};
 use anser_proto::client::ClientRequest;

@@ -1,4 +1,7 @@
 //! Random blocks and scripts either give their result without limits, or are refused without effect.
+//!
+//! I-64: a refusal aborts a script or a `MULTI` block without effect. In a block that is atomic per key, that
+//! holds for each key.
 
 use super::oracle::{ProgramRun, Refused, Value, Values};
 use super::programs::{

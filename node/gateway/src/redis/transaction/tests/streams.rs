@@ -10,6 +10,8 @@ pub(super) fn delivered(key: &'static str, id: &'static str) -> Frame {
     Frame::Array(vec![Frame::Array(vec![Frame::bulk(key), Frame::Array(vec![entry])])])
 }
 
+/// I-268: a blocked read of streams resumes at the positions of its first read. A later entry ends its wait,
+/// and so does the removal of its group. Also checked by `consumers_wait_in_order_until_their_group_is_gone`.
 #[test]
 fn entry_wakes_every_reader_behind_it() {
     run(async |[mut producer, mut first, mut second, mut ahead], blocked| {
@@ -45,6 +47,9 @@ fn consumers_wait_in_order_until_their_group_is_gone() {
     }
 }
 
+/// I-269: `XREADGROUP` checks all its groups before it delivers anything. The rejection of one stream never
+/// replaces the deliveries of another. Also checked by
+/// `error_of_one_stream_does_not_replace_the_deliveries_of_another`.
 #[test]
 fn missing_group_of_one_stream_prevents_every_delivery() {
     Setup::per_key(true).run(async |client| {

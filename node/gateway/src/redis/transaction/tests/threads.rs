@@ -227,6 +227,7 @@ fn script_is_loaded_and_flushed_for_all_threads() {
     });
 }
 
+/// I-335: no `EVAL` evicts a script of `SCRIPT LOAD`.
 #[test]
 fn evaluated_scripts_never_evict_a_loaded_one() {
     Setup::real(true).run(async |client| {

@@ -1,4 +1,10 @@
 //! A block that is too large for a transaction never queues the ID of a job that it has not stored.
+//!
+//! I-333: a block that runs per key because of its size adds to its lists, sets, sorted sets and streams
+//! after its other writes, and to its likely queues last and together. Unless it is pledged, those must all
+//! have succeeded. If it may destroy data before it adds to another key, it writes only absent keys outside
+//! its final transaction or series, unless it is a bulk load or its stored values exceed a transaction. Also
+//! checked by `cut_at_any_request_leaves_every_job_in_one_place`.
 
 mod departures;
 mod final_transaction;

@@ -1,4 +1,7 @@
 //! Join policies, the admission of applicants, and record format 7.
+//!
+//! I-124: a node joins without an operator only if the policy in the preceding ring record allows it. Also
+//! checked by `actors/membership/src/tests/auto_join.rs`.
 
 use super::*;
 use crate::name::{CertificateName, NodeName};

@@ -1,4 +1,7 @@
 //! Which silent members are removed, through cuts, deaths and changes of keyspaces; and record format 8.
+//!
+//! I-169: a node that knows of a member's exclusion takes part in no quorum that has both that member and a
+//! fallback node. Also checked by the tests in the coordinator's `quorum/fallbacks.rs` and `quorum/route.rs`.
 
 use super::*;
 use crate::id::DirectoryId;

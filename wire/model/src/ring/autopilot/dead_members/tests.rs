@@ -1,4 +1,8 @@
 //! The guards on the replacement of dead members, through one failure and through many.
+//!
+//! I-120: a long-dead member is replaced exactly when no guard or maintenance window holds it back. Members
+//! that have given up all their replicas count in no guard. A joining node replaces one regardless of the
+//! guard `other_replacements`.
 
 use super::*;
 use crate::name::ZoneName;

@@ -1,4 +1,7 @@
 //! The removal of replaced members, and record format 6.
+//!
+//! I-121: a member is removed automatically only while it is replaced or leaving and holds no replica, and no
+//! replica is moving.
 
 use super::*;
 use crate::ring::samples::{changed, entry, genesis, node, settled};

@@ -144,6 +144,8 @@ mod tests {
         }
     }
 
+    /// I-225: between two other ring changes, no set of voters is elected twice, whatever the proposers'
+    /// views.
     #[test]
     fn elections_never_repeat_under_changing_views() {
         let mut record = ring("ax ax ay ay az bx by cx", &[1, 2, 3, 4, 5]);

@@ -171,6 +171,8 @@ mod tests {
     }
 
     proptest! {
+        /// I-375: packing a key's recent results changes no verdict. If they cannot be unpacked, they count
+        /// as evicted. Also checked by `malformed_results_count_as_evicted` and `requests_apply_once`.
         #[test]
         fn any_records_are_restored_exactly(
             drawn in vec((clustered(), clustered(), any::<bool>(), 0..3_usize), 0..100),

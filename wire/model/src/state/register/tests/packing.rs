@@ -57,6 +57,8 @@ fn retries_get_the_same_verdicts_whenever_packing_starts() {
     }
 }
 
+/// I-376: before protocol 7, results are stored as 0.6.0 stores them. A retry finds them afterwards too. Also
+/// checked by `retries_get_the_same_verdicts_whenever_packing_starts`.
 #[test]
 fn results_stay_readable_for_the_previous_release_until_packing_starts() {
     let mut register = Register::default();

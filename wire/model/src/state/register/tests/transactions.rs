@@ -1,4 +1,7 @@
 //! The steps of transactions on one register.
+//!
+//! I-339: if two inspections of a key find the same state, and no intent, then the key has not changed
+//! between them. Also checked by `calls_are_serializable`.
 
 use super::*;
 use crate::Key;

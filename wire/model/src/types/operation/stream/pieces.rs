@@ -123,6 +123,8 @@ mod tests {
         apply(&Command::from(command), Some(&entry), &environment).0
     }
 
+    /// I-280: a write of a stream's pieces stores exactly their records, even if the stream changed between
+    /// them. The number of records therefore reveals a missing piece.
     #[test]
     fn torn_stream_gains_late_owners_and_omits_late_groups() {
         let mut copy = StreamCopy::default();

@@ -68,6 +68,8 @@ fn busy_queue_stays_unpaged_without_disk_space_or_the_extensions() {
     assert!(!full.is_paged());
 }
 
+/// I-377: only lists and streams are flushed early, and only from protocol 7 and while there is disk space.
+/// Also checked by `busy_queue_stays_unpaged_without_disk_space_or_the_extensions`.
 #[test]
 fn busy_set_stays_unpaged_so_that_one_scan_returns_it() {
     let mut store = Store::new(PageSizes::default());

@@ -48,6 +48,7 @@ fn draft_leaves_room_for_a_pending_flush() {
     assert_eq!(fill_draft(&mut store, 60), 58);
 }
 
+/// I-431: a draft of over 20 MiB extends its lease in proportion to its size.
 #[test]
 fn large_draft_extends_its_lease() {
     for (pushes, reply) in [(1, Reply::Done), (6, Reply::Skipped)] {
@@ -58,6 +59,8 @@ fn large_draft_extends_its_lease() {
     }
 }
 
+/// I-430: the retry of a long step gets its verdict, and never loses a rejection. Only a caller that needs no
+/// other reply sends one. Also checked by `long_step_takes_no_further_commands_that_return_data`.
 #[test]
 fn retry_of_a_long_step_gets_its_verdict_and_is_not_applied_again() {
     let mut store = Store::new(PageSizes::default());
@@ -118,6 +121,10 @@ fn image_reads_more_than_a_replica_returns() {
     assert!(faults.is_empty() && matches!(reply, Reply::Scored(members) if members.len() == 390));
 }
 
+/// I-356: a draft exceeds 20 MiB only if the register's layers together stay within 240 MiB. While frozen
+/// edits exceed 20 MiB, no write starts except a delete or restore of the key. Also checked by
+/// `transaction_adds_68_mb_and_further_writes_wait_for_their_flush`, `draft_leaves_room_for_a_pending_flush`
+/// and `script_writes_64_mib_to_one_collection`.
 #[test]
 fn key_with_a_lost_page_under_a_large_flush_can_be_deleted_or_restored() {
     let mut damaged = Store::new(PageSizes::default());

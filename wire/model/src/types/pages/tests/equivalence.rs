@@ -49,6 +49,8 @@ proptest! {
         ..ProptestConfig::default()
     })]
 
+    /// I-350: a range tombstone has the effect of removing each of its elements, on every reply and on the
+    /// collection's length. Also checked by `paging_is_invisible`.
     #[test]
     fn paged_collection_equals_an_unpaged_one(seed: u64, kind in 0..5_usize, page_bytes in 1..400_usize) {
         let kind = [Kind::List, Kind::Map, Kind::Set, Kind::SortedSet, Kind::Stream][kind];

@@ -84,6 +84,9 @@ fn removal_leaves_no_more_edits_than_a_register_can_hold() {
     assert_eq!(store.run(Command::SortedSet(SortedSetCommand::Length)), Reply::Integer(16));
 }
 
+/// I-278: every accepted element can be read, changed, removed and restored. No layer of edits exceeds 20 MiB
+/// except under I-356, and large kept replies hold up further writes, so the size of a register is bounded.
+/// Also checked by `largest_member_can_change_its_score_and_be_removed`.
 #[test]
 fn largest_item_can_be_read_restored_and_popped() {
     const ITEM_BYTES: usize = READ_BYTES_MAX - 29;

@@ -63,6 +63,7 @@ fn branches_have_no_sizes_until_every_member_can_decode_them() {
     assert!(!has_sizes(PageSizes { extensions: Some(PageExtensions::default()), ..SIZED }));
 }
 
+/// I-353: the memory of a sweep depends on the height of its tree, and not on the number of its pages.
 #[test]
 fn sweep_holds_few_names_and_deletes_children_first() {
     let mut store = filled(PageSizes { page_bytes: 200, ..SIZED }, 40_000, 10);

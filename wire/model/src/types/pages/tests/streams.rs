@@ -100,6 +100,8 @@ impl Store {
     }
 }
 
+/// I-260: a new entry's ID exceeds the stream's last ID, whatever the clock shows. Only `XSETID` lowers that
+/// ID.
 #[test]
 fn stream_ids_increase_whatever_the_clock_shows() {
     use NewStreamId::{Exact, Generated, InMs};
@@ -156,6 +158,8 @@ fn approximate_trims_take_bounded_steps() {
     }
 }
 
+/// I-261: a read of new entries moves its group past exactly the entries of its reply, in the step that makes
+/// them pending. Also checked by `streams_match_the_model`.
 #[test]
 fn cut_deliveries_skip_and_repeat_no_entry() {
     let mut store = filled(PageSizes::default(), 5, 10_000);

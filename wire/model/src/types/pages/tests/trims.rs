@@ -35,6 +35,8 @@ fn long_list() -> Store {
     store
 }
 
+/// I-351: a trim of a list or a stream loads only the paths to its ends and to edited leaves, and the
+/// branches of at most 1 GiB. Also checked by `trim_of_a_long_stream_loads_no_branch_whose_size_is_recorded`.
 #[test]
 fn list_drops_both_ends_without_reading_their_leaves() {
     let mut store = long_list();
@@ -51,6 +53,7 @@ fn list_drops_both_ends_without_reading_their_leaves() {
     assert_eq!(store.numbers(), [4_000, 4_001, 4_002, 7]);
 }
 
+/// I-352: a flush drops a hidden subtree without reading it.
 #[test]
 fn flush_reads_only_the_paths_at_the_ends_of_a_tombstone() {
     let mut store = long_list();
@@ -245,6 +248,14 @@ fn large_addition_leaves_a_tombstone_only_if_the_names_do_not_fit() {
     }
 }
 
+/// I-354: before protocol 7, no register has a range tombstone, a stream of over 1 GiB or a layer of over 20
+/// MiB, and no page has format 2. Afterwards, only a removal that 0.6.0 refuses leaves a tombstone, which is
+/// due for a flush at once. Also checked by
+/// `scattered_members_get_a_tombstone_only_if_their_leaves_do_not_fit`,
+/// `large_addition_leaves_a_tombstone_only_if_the_names_do_not_fit`, `small_tombstone_starts_a_flush`,
+/// `large_trim_is_refused_until_every_member_can_decode_it`,
+/// `stream_outgrows_other_collections_once_every_member_can_decode_it` and
+/// `branches_have_no_sizes_until_every_member_can_decode_them`.
 #[test]
 fn sorted_set_gets_a_tombstone_exactly_where_named_edits_are_refused() {
     let mut full = Store::new(PageSizes::default());
@@ -277,6 +288,9 @@ fn scattered_members_get_a_tombstone_only_if_their_leaves_do_not_fit() {
     }
 }
 
+/// I-355: while a sorted set has hidden twins, a scan and a read in pieces return each of its members once,
+/// and only the last piece can be empty. A step of a scan examines a bounded number of bytes. Also checked by
+/// `removed_members_can_return_before_the_flush` and `paged_collection_equals_an_unpaged_one`.
 #[test]
 fn reads_pass_hidden_twins_in_bounded_steps() {
     const BYTES: usize = 2_000;

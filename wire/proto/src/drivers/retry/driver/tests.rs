@@ -55,6 +55,9 @@ fn steps_of(driver: &mut RetryDriver, answers: Vec<Attempt>) -> String {
     }
 }
 
+/// I-367: a write that a replica has reported as hidden gets no further attempt, from a coordinator, a
+/// gateway or the SDK of any release. Also checked by `forwarded_put_that_is_hidden_goes_to_no_other_minter`
+/// and `old_clients_get_no_failure_that_they_would_retry_for_a_hidden_write`.
 #[test]
 fn hidden_put_is_not_retried() {
     let answer = |failure| {

@@ -1,4 +1,12 @@
 //! Tests of the keyspaces without a feed.
+//!
+//! I-452: a slice of a copy may end within a collection, which the keyspace's next batch continues. Also
+//! checked by `restore/point/tests.rs` and `tests/repository/copies.py`.
+//!
+//! I-386: a selected keyspace that exists is either in a round's header, or recorded as omitted.
+//!
+//! I-387: the copy of a keyspace without a feed replaces all its earlier keys, and becomes a point only once
+//! it has ended. Also checked by `tests/repository/copies.py`.
 
 use super::{BANK, CLUSTER, add_round, complete, empty, piece, scope, start};
 use crate::backup::format::SegmentItem;

@@ -1,6 +1,9 @@
 //! Runs the writer's own clock, resumption, appender and retention through seeded histories, in which a clock
 //! that the writer and the nodes share jumps, the machine reboots, and the writer is killed. A ledger has the
 //! true times of the points.
+//!
+//! I-451: only `--misdated` with the newest generation sets a repository's times back, or clears the doubt
+//! about a clock that has jumped back. It starts a generation and an epoch.
 
 use super::{BANK, CLUSTER, add_batch, scope};
 use crate::backup::repository::continuous::appender::Appender;

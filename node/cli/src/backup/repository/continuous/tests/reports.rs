@@ -1,4 +1,6 @@
 //! Tests of what `--list`, `--verify`, the metrics and the preambles report.
+//!
+//! I-388: `--verify` succeeds only if every part has a point that can be restored.
 
 use super::{BANK, CLUSTER, add_batch, add_round, complete, cursor_at, empty, scope, soon, start};
 use crate::backup::repository::Preamble;

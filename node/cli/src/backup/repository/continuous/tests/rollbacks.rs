@@ -1,4 +1,8 @@
 //! Tests of a writer whose cluster has been rolled back.
+//!
+//! I-590: a writer that sees a rollback of the cluster starts a generation. No keyspace of that one or a
+//! later one takes a point or a definition from before it. Also checked by
+//! `restore/point/tests/rollbacks.rs`.
 
 use super::*;
 use anser_model::KeyspaceName;

@@ -1,4 +1,14 @@
 //! The access rules of repositories that have lost some, and the advice for missing grants.
+//!
+//! I-460: a restore that applies older access rules than a generation records says so, and fails if the lost
+//! ones are from the requested time or earlier.
+//!
+//! I-481: ring versions order the access rules of parts. Times decide only if a version is unknown or equal.
+//!
+//! I-482: a damaged segment counts as a loss of access rules, unless an intact one has its ring version.
+//!
+//! I-462: a restore advises a grant only from the newest rules, and never for an existing keyspace that has
+//! grants.
 
 use super::*;
 use crate::backup::repository::{GAP_MS_MIN, Timeline};

@@ -1,4 +1,7 @@
 //! What a restore says about its points before it writes.
+//!
+//! I-591: a point of an available keyspace is incomplete if its writer found a silent node or undelivered
+//! hints while it was read. Also checked by `repository/continuous/tests.rs`.
 
 use super::super::part::{PartSelection, SelectionOptions};
 use super::super::warnings::{of_earlier, of_points};

@@ -1,4 +1,11 @@
 //! Restores from repositories that cannot give all that was asked for, and their warnings.
+//!
+//! I-392: a failed request is never taken for damage, so it never selects an older point.
+//!
+//! I-393: a restore widens access only to a new, empty keyspace that replaces a dropped one, from a
+//! repository of the same cluster. A revoked name gains none. Also checked by `tests/repository/undo.py`.
+//!
+//! I-483: an absent part fails a restore only if the writer of another part has found it at that URL.
 
 use super::super::part::{PartSelection, SelectionOptions};
 use super::*;

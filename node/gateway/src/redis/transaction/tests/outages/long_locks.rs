@@ -1,4 +1,7 @@
 //! Commands wait for the lock of a large transaction, as long as their clients do.
+//!
+//! I-362: a Redis command that a long lock has made fail runs again only if it had no effect, and its client
+//! is known to wait. It waits with reads.
 
 use super::super::eval;
 use super::{HANDSHAKE, Onset, is_error, popped, request, run, send};
@@ -67,6 +70,10 @@ fn script_outwaits_a_long_lock_on_an_undeclared_key() {
     });
 }
 
+/// I-412: a transaction of a series waits for a key only with a request for its lock, so an older series
+/// wounds a younger one. The request for a primary wounds nobody, so two series that each hold the next
+/// primary of the other wait until one fails without effect. A refusal of its commands is known before the
+/// first commit. Also checked by `limit_in_the_evaluation_of_the_last_transaction_discards_the_first`.
 #[test]
 fn series_outwaits_a_long_lock_without_reads() {
     const KEY_BYTES: usize = 8000;

@@ -1,4 +1,7 @@
 //! The write with which a client stores a job that it has just removed outwaits an outage.
+//!
+//! I-425: a Redis write outwaits an outage only within a raised `max_wait`, or if its client has just removed
+//! data. It runs once, and is repeated only while its client is connected.
 
 use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
 use anser_resp::Frame;

@@ -1,4 +1,8 @@
 //! Writes wait for replicas that are slow, as long as their clients do.
+//!
+//! I-400: a Redis request gets more time only if writes have recently been slow, a majority of its key's
+//! replicas is not dead, and its client is known to be connected. One without effect gets none while others
+//! wait for admission.
 
 use super::{Config, HANDSHAKE, Onset, fake, is_error, popped, request, run, run_with, send};
 use crate::redis::transaction::tests::Client;
@@ -90,6 +94,8 @@ fn write_follows_a_slow_abandoned_one() {
     });
 }
 
+/// I-403: if a client may give up without closing its connection, slow replicas give more time only to its
+/// reads, and to commands that add or consume elements.
 #[test]
 fn write_that_may_have_been_given_up_in_silence_does_not_undo_a_later_one() {
     let inputs = [

@@ -180,6 +180,9 @@ fn slow_transaction_commits_without_its_client_and_despite_its_resend() {
     );
 }
 
+/// I-361: a large call whose client has left gives way to a small write that has waited for a second, unless
+/// it is pledged, has sent its commit, or is a clean-up other than a final transaction. It never gives way to
+/// a large write. Also checked by `slow_transaction_commits_without_its_client_and_despite_its_resend`.
 #[test]
 fn abandoned_block_that_has_destroyed_nothing_gives_way_to_a_worker() {
     // The worker arrives during the search for absent keys, or in one of the steps of the transaction.

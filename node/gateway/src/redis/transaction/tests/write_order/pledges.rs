@@ -1,4 +1,8 @@
 //! A large block that removes or overwrites data before it adds the copy loses no job.
+//!
+//! I-360: a block is pledged only after its pushes and scripts have been tried on their keys without effect.
+//! No outage, full disk or full queue then ends its additions while the client is known to be connected, nor
+//! does its departure alone. No refusal of another key withholds a key that only gains data.
 
 use super::super::threads::{Fault, run, run_with_faults, run_with_service};
 use super::super::{Client, Request, Setup, eval, is_error, request};

@@ -1,4 +1,8 @@
 //! A block that exceeds one final transaction locks all its keys before it commits any.
+//!
+//! I-410: every transaction of a series has staged its writes and holds its locks before the first one
+//! commits, and none runs again after that. Two keys of a large block that each both push and destroy never
+//! run per key.
 
 use super::super::threads::{Fault, block, run, run_with_faults, run_with_final_keys};
 use super::super::{Client, Request, eval, is_error, request};

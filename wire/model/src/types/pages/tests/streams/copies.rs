@@ -20,6 +20,8 @@ fn assert_consistent(store: &mut Store) {
     assert_eq!(content(&mut copy), Some(stream));
 }
 
+/// I-262: a stream's header counts its entries, and its index names exactly its pending entries, whose groups
+/// and consumers exist. Also checked by `streams_match_the_model`.
 #[test]
 fn every_command_leaves_a_consistent_stream() {
     for seed in 0..12 {
@@ -36,6 +38,8 @@ fn every_command_leaves_a_consistent_stream() {
     }
 }
 
+/// I-264: any elements that a client writes are refused, or give a stream that meets I-262. A repeated piece
+/// changes nothing. Also checked by `repeated_pieces_of_a_busy_stream_restore_its_start`.
 #[test]
 fn damaged_streams_are_refused_or_repaired() {
     let encoded = postcard::to_allocvec(&sample()).unwrap();
