@@ -147,7 +147,7 @@ fn forged_source_gets_no_large_reply_and_does_not_keep_the_connection() {
 
 #[test]
 fn ever_new_forged_sources_share_one_budget_and_close_no_connection() {
-    // The limits that SECURITY.md states.
+    // The limits that node/docs/internals/certificates.md states.
     const BYTES_PER_SECOND: usize = 64 * 1024;
     const BYTES_PER_CONNECTION: usize = 4800;
     for target in [BYSTANDER, CLIENT] {
