@@ -72,11 +72,12 @@ DIRECTORIES = {
     # The check of Python also compiles the C file, and parses the budgets.
     "benches/budgets/": Impact(RUST_CHECKS | {"python"}, package="anser-benches"),
     "deploy/helm/": Impact(frozenset({"helm"}), test_binaries=(RELEASE_TESTS,)),
-    "deploy/prometheus/": Impact(frozenset({"alerts", "helm"})),
+    "deploy/prometheus/": Impact(frozenset({"alerts", "helm", "manual"})),
     "deploy/site/": Impact(frozenset({"site"})),
     "node/console/": Impact(RUST_CHECKS | {"console"}, package="anser-node"),
     "tests/clients/": Impact(frozenset({"javascript", "clients"})),
     "tests/cluster/": Impact(RUST_CHECKS, test_binaries=(CLUSTER_TESTS,)),
+    "tests/manual/": Impact(frozenset({"site", "manual"})),
     "tests/mutations/": Impact(frozenset({"python", "mutations"})),
     "tests/budgets/": Impact(RUST_CHECKS, test_binaries=("anser/budgets",)),
     "tests/properties/": Impact(RUST_CHECKS, test_binaries=("anser/properties",)),
@@ -100,7 +101,7 @@ def impact_of(path: str, workspace: Workspace) -> Impact | None:
         # Pages contain doctests, and `anser-resp` checks the tables of commands.
         checks = frozenset({"manual", "rustdoc"})
         if path == "deploy/README.md":
-            # A test of the clients runs its quick start.
+            # A test of the clients runs its commands.
             checks |= {"clients"}
         return Impact(checks, test_binaries=(TIDY_TESTS, "anser-resp/anser_resp"))
     if path.endswith((".py", "pyproject.toml", "requirements.txt")):
