@@ -5,6 +5,7 @@
 
 mod tidy {
     pub mod imports;
+    pub mod invariants;
     pub mod layers;
 }
 

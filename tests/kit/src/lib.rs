@@ -49,10 +49,8 @@ mod manual {
     #[doc = include_str!("../../../README.md")]
     struct Readme;
 
-    #[doc = include_str!("../../../node/docs/reference/scan.md")]
-    struct Scans;
-    #[doc = include_str!("../../../node/docs/reference/groups.md")]
-    struct Groups;
+    #[doc = include_str!("../../../node/docs/reference/queries.md")]
+    struct Queries;
     #[doc = include_str!("../../../node/docs/reference/watch.md")]
     struct Watches;
     #[doc = include_str!("../../../node/docs/reference/transactions.md")]
@@ -60,11 +58,7 @@ mod manual {
 
     #[doc = include_str!("../../../node/docs/reference/types.md")]
     struct Types;
-    #[doc = include_str!("../../../node/docs/reference/large-collections.md")]
-    struct LargeCollections;
 
     #[doc = include_str!("../../../node/docs/reference/sdk.md")]
     struct Sdk;
-    #[doc = include_str!("../../../node/docs/reference/sdk-monitoring.md")]
-    struct SdkMonitoring;
 }
