@@ -13,6 +13,8 @@ profiles and exit statuses."""
 SECTION = re.compile(r"\n*(?!Example)(?P<heading>[A-Z].*):\n(?P<entries>(?:\n* +.*\n)+)")
 # A description follows on the same line, or on further lines that are indented deeper.
 ENTRY = re.compile(r"^ {2,6}(?P<name>\S.*?)(?P<description>(?:  .*)?\n(?:(?: {7}.*)?\n)*)", re.MULTILINE)
+# A description's paragraphs, and the items of its list of values, keep their own lines.
+LINE_BREAK = re.compile(r"\n\s*\n|\n +- ")
 # Every command has them.
 OMITTED = {"help", "-h, --help"}
 
@@ -41,7 +43,8 @@ def describe(binary: Path, words: list[str]) -> list[str]:
             if heading.lower().endswith("commands"):
                 subcommands.append(name)
                 label = f"[{label}](#{'-'.join(['anser', *words, name])})"
-            rows.append([label, markdown.text(entry["description"])])
+            parts = LINE_BREAK.split(entry["description"].strip())
+            rows.append([label, "<br>".join(map(markdown.text, parts))])
         if rows:
             blocks.append(markdown.table([markdown.text(heading), "Meaning"], rows))
 
