@@ -23,7 +23,8 @@ TITLES = {
 }
 INTRODUCTION = """\
 Look an alert up here by its name. [Monitoring](monitoring.md#prometheus-and-grafana) shows how to load the
-rules into Prometheus. The severity `page` needs an operator now, and `ticket` can wait."""
+rules into Prometheus. The severity `page` needs an operator now, and `ticket` can wait. Prometheus fills in the
+names in braces."""
 COMMENTED_RULE = re.compile(r"(?P<comment>(?:^ +#.*\n)+) +- alert: (?P<name>\w+)", re.MULTILINE)
 REFERENCE = re.compile(r'(?P<path>[\w/-]+\.md)(?:#(?P<anchor>[\w-]+)|, "(?P<heading>[^"]+)")?')
 
@@ -32,8 +33,8 @@ def without_templates(template: str) -> str:
     """Replaces each placeholder with its name. Of a condition, the first branch remains."""
     template = re.sub(r"\{\{ else \}\}.*?\{\{ end \}\}|\{\{ with .*?\{\{ end \}\}", "", template)
     template = re.sub(r"\{\{ (if .*?|end) \}\}", "", template)
-    template = re.sub(r"\{\{ \$labels\.(\w+) \}\}", r"`\1`", template)
-    return re.sub(r"\{\{ \$value.*?\}\}", "`value`", template)
+    template = re.sub(r"\{\{ \$labels\.(\w+) \}\}", r"{\1}", template)
+    return re.sub(r"\{\{ \$value.*?\}\}", "{value}", template)
 
 
 def link(reference: re.Match[str]) -> str:

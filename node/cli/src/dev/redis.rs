@@ -64,8 +64,8 @@ pub(super) fn advice(
     }
     match config.conditional {
         Conditional::BestEffort => text.push_str(
-            "conditional commands (SET NX, LPOP, WATCH, scripts) are best_effort here: while a node fails or the\n\
-             network is partitioned, two clients can both win. ",
+            "conditional commands (SET NX, LPOP, WATCH, scripts) are best_effort here: two clients can both win,\n\
+             for example while a node fails or is overloaded. ",
         ),
         Conditional::Refuse => text.push_str("conditional commands (SET NX, LPOP, WATCH, scripts) are refused.\n"),
     }
