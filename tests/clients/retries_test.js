@@ -96,7 +96,7 @@ check("a repeat gives the age of the first attempt in doubt", async (fixture) =>
   await fixture.connect(busy, ...unknown, await fixture.serve(200, { results: [DONE] })).batch(puts(["a"]));
   const [second = 0, third = 0] = fixture.agesMs;
   assert.equal(fixture.agesMs.length, 2);
-  assert.ok(second >= 2000 && second < 40_000 && third >= second + 3000, `${fixture.agesMs}`);
+  assert.ok(second >= 2000 && third >= second + 1999 && third < 40_000, `${fixture.agesMs}`);
 });
 
 check("a batch whose operations wait is not repeated", async (fixture) => {

@@ -82,7 +82,7 @@ class Retries(unittest.TestCase):
         urls = [self.serve(503, BUSY, takes_s=40), *(self.serve(504, UNKNOWN, takes_s=2) for _ in "ab")]
         self.connect(*urls, self.serve(200, {"results": [DONE]})).batch([Put("a", 1)])
         second, third = self.ages_ms
-        self.assertTrue(2000 <= second < 40_000 and third >= second + 3000, self.ages_ms)
+        self.assertTrue(second >= 2000 and second + 1999 <= third < 40_000, self.ages_ms)
 
     def test_repeat_is_not_sent_after_a_slow_lookup(self) -> None:
         first = self.serve(504, UNKNOWN)

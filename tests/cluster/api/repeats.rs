@@ -43,6 +43,7 @@ pub fn forgotten_repeat_is_not_applied_again(cluster: &TestCluster) {
     let age = || format!("Anser-Repeat-Age-Ms: {}", started.elapsed().as_millis());
     // A repeat is applied if its first attempt has not arrived, and recognized if it has.
     second.put("kv/bank/idle", &[IDEMPOTENT, &age()], b"once").expect(200);
+    repeat_with_a_context_is_conditional(&mut second, &age());
     let applied = first.put(PATH, &[IDEMPOTENT], b"once").expect(200);
     assert_eq!(second.put(PATH, &[IDEMPOTENT, &age()], b"once").expect(200).body, applied.body);
     post(&mut first, &[IDEMPOTENT]);
@@ -58,6 +59,18 @@ pub fn forgotten_repeat_is_not_applied_again(cluster: &TestCluster) {
     second.put(PATH, &[IDEMPOTENT, "Anser-Repeat-Age-Ms: 1s"], b"once").refused(400, "milliseconds");
     assert_eq!(second.get(PATH).body, b"later");
     second.put(PATH, &[IDEMPOTENT], b"once").expect(200);
+}
+
+fn repeat_with_a_context_is_conditional(http: &mut Http, age: &str) {
+    const PATH: &str = "kv/bank/guarded";
+    let context_of =
+        |written: serde_json::Value| format!("Anser-Context: {}", written["context"].as_str().unwrap());
+    let created = context_of(http.put(PATH, &[IDEMPOTENT, age], b"1").expect(200).json());
+    let changed = context_of(http.put(PATH, &[IDEMPOTENT, age, &created], b"2").expect(200).json());
+    http.put(PATH, &[IDEMPOTENT, age, &created], b"3").expect(412);
+    http.put("kv/bank/other", &[IDEMPOTENT, age, &changed], b"3").expect(400);
+    let deleted = http.call(&format!("DELETE /v1/{PATH}"), &[IDEMPOTENT, age, &changed], b"").expect(200);
+    http.put(PATH, &[&context_of(deleted.json())], b"4").expect(200);
 }
 
 pub fn repeat_adds_no_sibling(cluster: &TestCluster) {

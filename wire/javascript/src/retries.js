@@ -44,8 +44,6 @@ import { NotSent, readBody, Transport } from "./transport.js";
 const REPEAT_WITHIN_MS = 9500;
 /** A repeat needs this much of that time. */
 const REPEAT_MIN_MS = 1000;
-/** Each repeat in doubt adds this to the age, so that the next one has an earlier timestamp at any node. */
-const AGE_STEP_MS = 1000;
 const CONNECT_WITHIN_MS = 2000;
 /** A node that has not replied this long after its own time limit counts as stalled. */
 const REPLY_MARGIN_MS = 2000;
@@ -130,9 +128,7 @@ export class Nodes {
         const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
         if (!isTemporary) throw doubt ?? outcome;
         this.avoid(node);
-        if (outcome instanceof UnknownOutcome && ageFrom !== undefined) {
-          ageFrom -= AGE_STEP_MS;
-        } else if (outcome instanceof UnknownOutcome) {
+        if (outcome instanceof UnknownOutcome && !doubt) {
           if (!call.isRepeatable) throw outcome;
           doubt = outcome;
           ageFrom = started;

@@ -1,3 +1,4 @@
-//! The messages of data types in available keyspaces.
+//! The messages of data types in available keyspaces, and the condition of the command that a put becomes.
 
+pub mod condition;
 pub mod update;

@@ -4,22 +4,21 @@
 //! context token makes the write conditional on the revision that it holds.
 
 use super::target::Target;
-use crate::quorum::route::{KeyspaceInfo, Ring};
+use crate::quorum::route::KeyspaceInfo;
 use crate::quorum::view::View;
 use crate::types::commands::check_limits;
-use alloc::string::ToString;
 use alloc::vec;
 use anser_model::state::register::{CONFIRMATIONS_MAX, Request};
-use anser_model::token::{BadToken, RevisionToken};
 use anser_model::types::operation::{
-    COMMANDS_MAX, Command, Condition, Expiry, STEP_COMMANDS_MAX, TransactionCommand, Value,
+    COMMANDS_MAX, Command, Expiry, STEP_COMMANDS_MAX, TransactionCommand, Value,
 };
-use anser_model::{Hlc, Key, KeyspaceId, RequestId, VersionBody};
-use anser_proto::client::{ContextArg, Failure, PutRequest};
+use anser_model::{Hlc, Key, RequestId, VersionBody};
+use anser_proto::client::{Failure, PutRequest};
 use anser_proto::consensus::limits::KeyLimits;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
-use anser_proto::replace::{self, EXPIRES_NEVER};
+use anser_proto::replace::EXPIRES_NEVER;
+use anser_proto::types::condition::condition_of;
 use anser_proto::{Capability, Role};
 
 /// The message that a request came in, which determines its answer.
@@ -69,7 +68,7 @@ impl Validated {
 
     pub fn put(view: &mut View, keyspace_info: &KeyspaceInfo, put: PutRequest) -> Result<Validated, Failure> {
         let ring = view.ring.as_mut().ok_or(Failure::NotReady)?;
-        let condition = condition(ring, keyspace_info.id, &put)?;
+        let condition = condition_of(&put.context, &ring.record().mac_keys, keyspace_info.id, &put.key)?;
         let expiry = match put.expires {
             None => Expiry::KeyspaceDefault,
             Some(EXPIRES_NEVER) => Expiry::Never,
@@ -137,26 +136,5 @@ pub(crate) fn read() -> Request {
         retry: false,
         commands: vec![Command::Get],
         extension: None,
-    }
-}
-
-/// The condition that a put's context stands for.
-fn condition(ring: &Ring, keyspace: KeyspaceId, put: &PutRequest) -> Result<Condition, Failure> {
-    let open = |text| RevisionToken::open(text, &ring.record().mac_keys, keyspace, &put.key);
-    let refusal = |why: BadToken| Failure::BadContext(why.to_string());
-    match &put.context {
-        ContextArg::Blind => Ok(Condition::None),
-        ContextArg::Sibling => {
-            Err(Failure::BadContext("a linearizable keyspace has no siblings; omit the context".to_string()))
-        }
-        ContextArg::Token(text) => match replace::read_token(text) {
-            None => open(text).map(RevisionToken::condition).map_err(refusal),
-            Some("") => Ok(Condition::None),
-            // The token only orders the put after its read, which consensus does anyway.
-            Some(read) => match open(read) {
-                Ok(_) | Err(BadToken::ReadOnly) => Ok(Condition::None),
-                Err(why) => Err(refusal(why)),
-            },
-        },
     }
 }

@@ -12,9 +12,9 @@ use super::query::{Query, decode};
 use super::stale_input;
 use crate::auth::Caller;
 use crate::cause::Cause;
-use crate::store::{Scope, Store, StoreError};
+use crate::store::{RepeatedAttempt, Scope, Store, StoreError};
 use anser_model::ring::Permission;
-use anser_model::{Hlc, Key, KeyspaceName, Level};
+use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::drivers::retry::TIMEOUT_MAX;
 use axum::body::Body;
 use axum::extract::Request;
@@ -28,8 +28,6 @@ use tokio_util::sync::CancellationToken;
 pub(super) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The age of a repeat's first attempt. It is not a time, so that the client's clock does not matter.
 static REPEAT_AGE: HeaderName = HeaderName::from_static("anser-repeat-age-ms");
-/// Covers a repeat's way to this node, and how far its clock is ahead of the first attempt's node.
-const REPEAT_MARGIN_MS: u64 = 1000;
 
 /// The API on one thread. Its buffers and its meter belong to the whole node.
 pub(super) struct HttpApi {
@@ -130,9 +128,8 @@ impl HttpSession {
     }
 }
 
-/// A timestamp no later than that of the first attempt, if the request says that it is a repeat. `now_ms`
-/// must be the time of its arrival.
-fn first_attempt(headers: &HeaderMap, now_ms: impl Fn() -> u64) -> Result<Option<Hlc>, Problem> {
+/// The first attempt, if the request says that it is a repeat. `now_ms` must be the time of its arrival.
+fn first_attempt(headers: &HeaderMap, now_ms: impl Fn() -> u64) -> Result<Option<RepeatedAttempt>, Problem> {
     let Some(text) = single_header(headers, &REPEAT_AGE)? else { return Ok(None) };
     let Ok(age_ms) = text.parse::<u64>() else {
         return Err(Problem::invalid("Anser-Repeat-Age-Ms: expected a whole number of milliseconds"));
@@ -140,7 +137,7 @@ fn first_attempt(headers: &HeaderMap, now_ms: impl Fn() -> u64) -> Result<Option
     if !headers.contains_key(&IDEMPOTENCY_KEY) {
         return Err(Problem::invalid("Anser-Repeat-Age-Ms: also send the first attempt's Idempotency-Key"));
     }
-    Ok(Some(Hlc::from_ms(now_ms().saturating_sub(age_ms).saturating_sub(REPEAT_MARGIN_MS))))
+    Ok(Some(RepeatedAttempt { sent_at_ms: now_ms().saturating_sub(age_ms) }))
 }
 
 /// The value of a header that may appear once.

@@ -2,6 +2,9 @@
 
 mod idempotency;
 mod ordered_write;
+mod repeat;
+
+pub use repeat::RepeatedAttempt;
 
 use super::delivery::StoreDelivery;
 use super::large_reads::{self, KeyReads};
@@ -13,7 +16,7 @@ use anser_model::ring::Blind;
 use anser_model::state::register::Request;
 use anser_model::token::BadToken;
 use anser_model::types::operation::{Command, Condition, Expiry, Value};
-use anser_model::{Hlc, Key, Level, Token, VersionBody};
+use anser_model::{Key, Level, RequestId, Token, VersionBody};
 use anser_proto::client::{
     ClientRequest, ContextArg, Failure, GetReply, GetRequest, Outcome, PutReply, PutRequest, body_bytes,
 };
@@ -46,8 +49,8 @@ pub struct Scope {
     pub level: Option<Level>,
     /// The time limit of each request; `None` for the default.
     pub timeout: Option<Duration>,
-    /// If the caller repeats its writes: a timestamp no later than that of their first attempt, at any node.
-    pub first_attempt: Option<Hlc>,
+    /// If the caller repeats its writes: the time of their first attempt.
+    pub first_attempt: Option<RepeatedAttempt>,
 }
 
 /// A put or a delete.
@@ -138,12 +141,16 @@ impl Scope {
     pub async fn put(&self, write: &Write, context: &ContextArg) -> Result<PutReply, StoreError> {
         let shared_id = request_id(self, write, Precondition::Context(context));
         let may_repeat = shared_id.is_some() && self.keyspace.is_linearizable;
+        if may_repeat && self.first_attempt.is_some() {
+            // Boxed, so that it does not enlarge the future of every write.
+            return Box::pin(self.repeat_put(write, context, shared_id)).await;
+        }
         let request = |rid, issued, retry: bool| {
             ClientRequest::Put(Box::new(PutRequest {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
                 rid: shared_id.unwrap_or(rid),
-                issued: if may_repeat { self.backdated(issued) } else { issued },
+                issued,
                 expires: write.expires_at_ms,
                 body: write.body.clone(),
                 context: context.clone(),
@@ -166,17 +173,30 @@ impl Scope {
 
     /// Writes a key of a linearizable keyspace if a condition holds.
     pub async fn put_if(&self, write: &Write, condition: Condition) -> Result<ExecuteReply, StoreError> {
-        let command = write.command(condition);
         let shared_id = request_id(self, write, Precondition::Condition(condition));
+        self.execute_write(write, condition, shared_id).await
+    }
+
+    async fn execute_write(
+        &self,
+        write: &Write,
+        condition: Condition,
+        shared_id: Option<RequestId>,
+    ) -> Result<ExecuteReply, StoreError> {
+        let command = write.command(condition);
         let request = |rid, issued, retry: bool| {
             let rid = shared_id.unwrap_or(rid);
             // Another node may have sent it before. The mark keeps that attempt from following this one.
             let retry = retry || shared_id.is_some();
-            let issued = if shared_id.is_some() { self.backdated(issued) } else { issued };
+            let mut request =
+                Request { rid, issued, retry, commands: vec![command.clone()], extension: None };
+            if let Some(first_attempt) = self.first_attempt.filter(|_| shared_id.is_some()) {
+                first_attempt.mark(&mut request);
+            }
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
-                request: Request { rid, issued, retry, commands: vec![command.clone()], extension: None },
+                request,
                 read_level: None,
                 write_level: None,
             }))
@@ -191,12 +211,6 @@ impl Scope {
             Outcome::Executed(executed) => Ok(executed),
             _ => Err(StoreError::Unknown(UNEXPECTED_REPLY.to_owned())),
         }
-    }
-
-    /// The timestamp of a linearizable write with a shared ID. A register that may have evicted the result of
-    /// the first attempt refuses it as too old, whereas it would apply a current one again.
-    fn backdated(&self, issued: Hlc) -> Hlc {
-        self.first_attempt.map_or(issued, |first| first.min(issued))
     }
 
     /// Reads one page of a range.

@@ -48,6 +48,7 @@ fn extended_request() -> Request {
         confirmations: vec![ReplyConfirmation { hash: 7, latest: Hlc(3) }],
         is_move: true,
         is_deferrable: true,
+        first_issued_max: Some(Hlc(8)),
     };
     Request { extension: Some(Box::new(extension)), ..request() }
 }

@@ -32,8 +32,6 @@ RETRY_FOR_DEFAULT_S = 15.0
 REPEAT_WITHIN_S = 9.5
 # A repeat needs this much of that time.
 REPEAT_MIN_S = 1.0
-# Each repeat in doubt adds this to the age, so that the next one has an earlier timestamp at any node.
-AGE_STEP_S = 1.0
 CONNECT_WITHIN_S = 2.0
 # A node that has not replied this long after its own time limit counts as stalled.
 REPLY_MARGIN_S = 2.0
@@ -121,9 +119,7 @@ class Nodes:
             if not isinstance(error, Unavailable | UnknownOutcome):
                 raise doubt or error
             self.avoid(url)
-            if isinstance(error, UnknownOutcome) and age_from is not None:
-                age_from -= AGE_STEP_S
-            elif isinstance(error, UnknownOutcome):
+            if isinstance(error, UnknownOutcome) and doubt is None:
                 if not call.is_repeatable:
                     raise error
                 doubt = error

@@ -215,6 +215,15 @@ impl ProposingReplica {
     fn after(&self, last: Hlc) -> Hlc {
         self.clock.max(Hlc(last.max(self.floor).0.saturating_add(1)))
     }
+
+    /// The timestamp under which a request is recorded. Once its record is evicted, the horizons refuse the
+    /// attempts up to this time, so it must cover all of them.
+    fn latest_attempt(&self, request: &Request) -> Hlc {
+        let Some(first_issued_max) = request.first_issued_max() else { return request.issued };
+        // The first attempt may have waited at its node before it got its timestamp. Beyond `issued_max`, it
+        // is refused as too new.
+        first_issued_max.max(self.clock).min(self.issued_max).max(request.issued)
+    }
 }
 
 impl Batch<'_> {
@@ -318,14 +327,15 @@ impl Proposal {
             return Verdict::Withheld;
         }
         let replies = self.apply(batch, request);
+        let issued = proposer.latest_attempt(request);
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
         if let Some(keeping) = request.keeping() {
             let result = KeptResult::Replies(request.recorded_part(&replies));
             self.kept.get_or_insert_default().keep(request, keeping, result, proposer.clock.ms());
         } else if let Some(record) = request.delivery_record(&replies) {
-            self.recent.record(request, &record, batch.paging.is_extended());
+            self.recent.record(request, issued, &record, batch.paging.is_extended());
         } else {
-            self.recent.record(request, request.recorded_part(&replies), batch.paging.is_extended());
+            self.recent.record(request, issued, request.recorded_part(&replies), batch.paging.is_extended());
         }
         Verdict::Replied(replies)
     }

@@ -72,16 +72,17 @@ impl RecentRequests {
         records(&self.records).count()
     }
 
-    /// Lists a result, under the hash that packs well if every member looks for that one.
-    pub(super) fn record(&mut self, request: &Request, replies: &[Reply], may_pack: bool) {
+    /// Lists a result, under the hash that packs well if every member looks for that one. No attempt of the
+    /// request may have a timestamp after `issued`.
+    pub(super) fn record(&mut self, request: &Request, issued: Hlc, replies: &[Reply], may_pack: bool) {
         let value_bytes: usize = replies.iter().map(Reply::payload_bytes).sum();
         let encoded =
             if value_bytes <= RECENT_BYTES_MAX { postcard::to_allocvec(replies).ok() } else { None };
         let Some(encoded) = encoded else {
-            return self.raise_horizons(request.issued, request.retry);
+            return self.raise_horizons(issued, request.retry);
         };
         let hash = if may_pack { request.rid.sequential_hash() } else { request.rid.hash64() };
-        self.add(Record { hash, issued: request.issued, was_retry: request.retry, replies: &encoded });
+        self.add(Record { hash, issued, was_retry: request.retry, replies: &encoded });
     }
 
     /// Lists a record. One that would evict all others is evicted at once.

@@ -19,8 +19,9 @@ pub const CONFIRMATIONS_MAX: usize = 1024;
 pub struct Request {
     /// The request ID, which is the same in all retries.
     pub rid: RequestId,
-    /// The client's timestamp at the first attempt. Only a request whose reply is [kept](Keeping) may get
-    /// another one under the same ID.
+    /// The client's timestamp at the first attempt. Under the same ID, only a request whose reply is
+    /// [kept](Keeping) may get a later one, and only a [repeat](RequestExtension::first_issued_max) an
+    /// earlier one.
     pub issued: Hlc,
     /// Whether an earlier attempt may have been proposed. An attempt without this mark must be proposed at
     /// most once.
@@ -45,6 +46,9 @@ pub struct RequestExtension {
     /// Whether a `Release` or a `Forget` may wait briefly at the proposer, to share a round with the key's
     /// next request.
     pub is_deferrable: bool,
+    /// Set in a *repeat*: a retry whose sender knows the first attempt's timestamp only approximately. That
+    /// timestamp lies between [`Request::issued`] and this one.
+    pub first_issued_max: Option<Hlc>,
 }
 
 /// The period in which a receiver asks for a reply. It is the same in all attempts.
@@ -96,6 +100,23 @@ impl Request {
     /// See [`RequestExtension::confirmations`].
     pub fn confirmations(&self) -> &[ReplyConfirmation] {
         self.extension.as_ref().map_or(&[], |extension| &extension.confirmations)
+    }
+
+    /// See [`RequestExtension::first_issued_max`].
+    pub fn first_issued_max(&self) -> Option<Hlc> {
+        self.extension.as_ref()?.first_issued_max
+    }
+
+    /// Removes the extension, for a cluster that cannot decode it.
+    ///
+    /// Such a cluster would record a repeat under its early timestamp, and could apply the first attempt
+    /// after it. A repeat therefore gets a timestamp that every register refuses, and only asks for the
+    /// recorded result (I-33).
+    pub fn remove_extension(&mut self) {
+        if self.first_issued_max().is_some() {
+            self.issued = Hlc::default();
+        }
+        self.extension = None;
     }
 
     /// See [`RequestExtension::is_move`].

@@ -189,6 +189,27 @@ fn first_attempt_that_its_retry_overtook_is_never_applied() {
 
 /// I-402: a batch with a retry evicts no result for its age that is under five minutes old.
 #[test]
+fn repeat_is_recorded_under_a_timestamp_that_covers_its_first_attempt() {
+    let at = Hlc::from_ms;
+    // The repeat's upper bound, and the latest first attempt that is refused after its eviction.
+    for (first_issued_max, covered) in [
+        (at(NOW_MS + 700), at(NOW_MS + 700)),
+        (at(NOW_MS - 700), at(NOW_MS)),
+        (Hlc(u64::MAX), proposer(1, NOW_MS).issued_max),
+    ] {
+        let mut register = Register::default();
+        let mut repeat = Request { issued: at(NOW_MS - 2000), ..retry(1, INCREMENT) };
+        repeat.extension.get_or_insert_default().first_issued_max = Some(first_issued_max);
+        assert_eq!(number(&run(&mut register, &proposer(1, NOW_MS), repeat)), 1);
+
+        let later = proposer(1, covered.ms() + RECENT_MS + 1);
+        run(&mut register, &later, request(2, Command::Get));
+        let first = Request { issued: covered, ..retry(1, INCREMENT) };
+        assert_eq!(run(&mut register, &later, first), Verdict::TooOld { after: covered });
+    }
+}
+
+#[test]
 fn retry_that_slow_rounds_have_delayed_gets_its_result() {
     let mut register = Register::default();
     let proposer = proposer(1, NOW_MS);

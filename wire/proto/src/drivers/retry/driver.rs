@@ -169,7 +169,7 @@ impl RetryDriver {
     /// Completes the extension of the next attempt, or removes it if the cluster has refused it.
     pub fn extend(&mut self, request: &mut Request) {
         if self.is_extension_refused {
-            request.extension = None;
+            request.remove_extension();
         } else if let Some(keeping) = &mut self.keeping {
             keeping.extend(request);
         }
