@@ -99,6 +99,24 @@ check("a repeat gives the age of the first attempt in doubt", async (fixture) =>
   assert.ok(second >= 2000 && third >= second + 1999 && third < 40_000, `${fixture.agesMs}`);
 });
 
+check("only a batch that hands over data omits the default timeout", async (fixture) => {
+  const url = await fixture.serve(503, BUSY);
+  const byDefault = new anser.Client({ urls: [url] }, { retryForMs: 0 });
+  fixture.open.unshift(byDefault);
+  const bank = byDefault.keyspace("bank", anser.JSON);
+  /** @type {(keyspace: typeof bank, operations: anser.Operation<number>[], atomic: boolean) => Promise<boolean>} */
+  const hasTimeout = async (keyspace, operations, atomic) => {
+    await assert.rejects(keyspace.batch(operations, { atomic }), anser.Unavailable);
+    return !Number.isNaN(fixture.timeoutMs);
+  };
+  /** @type {anser.Operation<number>[]} */
+  const take = [{ op: "get", key: "a" }, { op: "delete", key: "a" }];
+  assert.equal(await hasTimeout(bank, take, true), false);
+  assert.equal(await hasTimeout(bank, take, false), true);
+  assert.equal(await hasTimeout(bank, [...take.toReversed(), { op: "delete", key: "b" }], true), true);
+  assert.equal(await hasTimeout(fixture.connect(url), take, true), true);
+});
+
 check("a batch whose operations wait is not repeated", async (fixture) => {
   const first = await fixture.serve(504, UNKNOWN);
   const second = await fixture.serve(200, { results: [DONE, DONE] });

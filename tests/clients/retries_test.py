@@ -14,7 +14,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import anser
 import httpx
-from anser import Put
+from anser import Delete, Get, Put
 
 BUSY = {"status": 503, "type": "urn:anser:problem:node-busy"}
 UNKNOWN = {"status": 504, "type": "urn:anser:problem:unknown-outcome"}
@@ -38,7 +38,7 @@ class Retries(unittest.TestCase):
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 self.rfile.read(int(self.headers.get("Content-Length", 0)))
-                test.requests.append((url, parse_qs(urlsplit(self.path).query)["timeout"][0]))
+                test.requests.append((url, parse_qs(urlsplit(self.path).query).get("timeout", [""])[0]))
                 test.ages_ms += map(int, self.headers.get_all("Anser-Repeat-Age-Ms", []))
                 test.skipped_s += takes_s
                 self.send_response_only(status)
@@ -104,6 +104,17 @@ class Retries(unittest.TestCase):
                 self.connect(first, second).batch(Put(key, 1) for key in keys)
         self.connect(first, second).batch([Put("a", 1), Put("b", 1)])
         self.assertEqual(self.asked(), [first, first, first, second])
+
+    def test_only_a_batch_that_hands_over_data_omits_the_default_timeout(self) -> None:
+        url = self.serve(503, BUSY)
+        by_default = self.enterContext(anser.Client(anser.Cluster([url]), retry_for=0))
+        bank = by_default.keyspace("bank", anser.JSON)
+        take: list[Get | Delete] = [Get("a"), Delete("a")]
+        self.assertRaises(anser.Unavailable, bank.batch, take, atomic=True)
+        self.assertRaises(anser.Unavailable, bank.batch, take)
+        self.assertRaises(anser.Unavailable, bank.batch, [Delete("a"), Get("a"), Delete("b")], atomic=True)
+        self.assertRaises(anser.Unavailable, self.connect(url).batch, take, atomic=True)
+        self.assertEqual([bool(timeout) for _, timeout in self.requests], [False, True, True, True])
 
     def test_slow_failures_do_not_hide_the_last_node(self) -> None:
         urls = [self.serve(503, BUSY, takes_s=40), self.serve(503, BUSY, takes_s=40), self.serve(200, "7")]

@@ -6,6 +6,8 @@
 - `cart`: six writers of each runtime add to one cart, while the sites are cut apart, nodes are killed and a
   site is stopped. No acknowledged item may be lost, no failed one may appear, and a watch and a feed must end
   at the final state.
+- `take`: workers get and delete values in atomic batches, while a majority of the replicas is stopped. No
+  batch may end with an unknown outcome, which would lose its value.
 
 It needs `pip install ./wire/python`, Node.js 20, Deno and openssl. It runs in a network namespace of its own,
 and so also needs `unshare`, `ip` and `iptables`.
@@ -22,7 +24,7 @@ import tempfile
 import threading
 import time
 import urllib.request
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
@@ -35,11 +37,17 @@ sys.path += [str(ROOT / "tests/kit"), str(ROOT / "tests/redis")]
 import processes  # noqa: E402
 import servers  # noqa: E402
 
-SUITES = ["scripted", "tls", "api", "cart"]
+SUITES = ["scripted", "tls", "api", "cart", "take"]
 WRITERS = 6
 # The number of items that each writer must add in each phase of the faults.
 ITEMS_PER_PHASE = 2
+# The number of values that each runtime must take before and after an outage.
+TAKES_PER_PHASE = 32
 WITHIN_S = 180
+# Longer than the clients wait for any other batch.
+OUTAGE_S = 16
+# An outage may find no batch of a runtime in its commit.
+OUTAGES_MAX = 8
 # Offsets from the first port.
 CLOSED_PORT = 10
 LOSSY_PORT = 11
@@ -146,17 +154,16 @@ def run_tests(runtimes: dict[str, list[str]], module: str, variables: dict[str, 
         print(f"{module}: {name} passed", flush=True)
 
 
-class Shopper:
-    """A process of `cart.py` or `cart.js`, and what it has reported."""
+class Program:
+    """A process of a Python or JavaScript program, which reports on stdout and stops when stdin is closed."""
 
-    def __init__(self, name: str, command: list[str]) -> None:
+    def __init__(self, module: str, name: str, command: list[str]) -> None:
         self.name = name
-        self.key = f"{{{name}}}cart"
-        self.added: list[str] = []
-        self.failed: list[str] = []
-        # The latest items of each follower. `stopped` appears when the writers have stopped.
+        # All reported items of each kind.
+        self.items: defaultdict[str, list[str]] = defaultdict(list)
+        # The items of the latest report of each kind. `stopped` appears when the writers have stopped.
         self.views: dict[str, set[str]] = {}
-        script = HERE / ("cart.py" if name == "python" else "cart.js")
+        script = HERE / (module + (".py" if name == "python" else ".js"))
         words = [*(word.replace("{mode}", "run") for word in command), str(script), name]
         self.process = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         threading.Thread(target=self.read_reports, daemon=True).start()
@@ -165,19 +172,49 @@ class Shopper:
         assert self.process.stdout
         for line in self.process.stdout:
             kind, items = json.loads(line)
-            if kind == "added":
-                self.added += items
-            elif kind == "failed":
-                self.failed += items
-            else:
-                self.views[kind] = set(items)
+            self.items[kind] += items
+            self.views[kind] = set(items)
 
     def wait_for(self, what: str, condition: Callable[[], bool]) -> None:
         def holds() -> bool:
-            assert self.process.poll() is None, f"{self.name} has ended before {what}"
+            assert not self.process.poll(), f"{self.name} has failed before {what}"
             return condition()
 
         servers.wait_for(f"{self.name}: {what}", holds, WITHIN_S)
+
+    def stop_writers(self) -> None:
+        assert self.process.stdin
+        self.process.stdin.close()
+
+    def wait_until_stopped(self) -> None:
+        self.wait_for("the writers have stopped", lambda: "stopped" in self.views)
+
+
+class Taker(Program):
+    """A process of `take.py` or `take.js`."""
+
+    def wait_for_values(self) -> None:
+        enough = len(self.items["taken"]) + TAKES_PER_PHASE
+        self.wait_for("it has taken values", lambda: len(self.items["taken"]) >= enough)
+        self.check()
+
+    def count_outlasting_batches(self) -> int:
+        return sum(float(seconds) >= OUTAGE_S for seconds in self.items["taken"])
+
+    def check(self) -> None:
+        assert not self.items["unknown"], f"{self.name} may have lost values: {self.items['unknown']}"
+
+
+class Shopper(Program):
+    """A process of `cart.py` or `cart.js`."""
+
+    def __init__(self, name: str, command: list[str]) -> None:
+        super().__init__("cart", name, command)
+        self.key = f"{{{name}}}cart"
+
+    @property
+    def added(self) -> list[str]:
+        return self.items["added"]
 
     def wait_for_items(self, start: int) -> None:
         def has_enough() -> bool:
@@ -191,16 +228,12 @@ class Shopper:
         first, second = (read_cart(port, self.key, "local_quorum") for port in ports)
         return bool(first - second and second - first)
 
-    def stop_writers(self) -> None:
-        assert self.process.stdin
-        self.process.stdin.close()
-
     def check(self, port: int) -> None:
-        self.wait_for("the writers have stopped", lambda: "stopped" in self.views)
+        self.wait_until_stopped()
         self.wait_for("the cart has every item", lambda: read_cart(port, self.key) >= set(self.added))
         for view in ("watch", "range", "feed"):
             self.wait_for(f"the {view} has the final state", partial(self.is_final, view, port))
-        applied = read_cart(port, self.key) & set(self.failed)
+        applied = read_cart(port, self.key) & set(self.items["failed"])
         assert not applied, f"{self.name}: writes that had failed were applied: {applied}"
         print(f"cart: {self.name} kept all {len(self.added)} items", flush=True)
 
@@ -215,6 +248,31 @@ def stopped(cluster: servers.Cluster, nodes: list[int]) -> Iterator[None]:
             os.kill(pid, signal.SIGSTOP)
             stack.callback(os.kill, pid, signal.SIGCONT)
         yield
+
+
+def run_takes(runtimes: dict[str, list[str]], cluster: servers.Cluster) -> None:
+    with ExitStack() as stack:
+        takers = []
+        for name, command in runtimes.items():
+            takers.append(Taker("take", name, command))
+            stack.callback(processes.kill, takers[-1].process)
+        for taker in takers:
+            taker.wait_for_values()
+        for _ in range(OUTAGES_MAX):
+            with stopped(cluster, [2, 3]):
+                time.sleep(OUTAGE_S)
+            for taker in takers:
+                taker.wait_for_values()
+            if all(taker.count_outlasting_batches() for taker in takers):
+                break
+        for taker in takers:
+            taker.stop_writers()
+        for taker in takers:
+            taker.wait_until_stopped()
+            taker.check()
+            outlasting = taker.count_outlasting_batches()
+            assert outlasting, f"no batch of {taker.name} has waited for the end of an outage"
+            print(f"take: {outlasting} batches of {taker.name} outlasted an outage", flush=True)
 
 
 def run_carts(runtimes: dict[str, list[str]], cluster: servers.Cluster) -> None:
@@ -276,7 +334,7 @@ def main() -> None:
         if "tls" in arguments.only:
             with tls_cluster(binary, root, base) as variables:
                 run_tests(runtimes, "tls_test", variables)
-        if "api" in arguments.only or "cart" in arguments.only:
+        if {"api", "take", "cart"} & set(arguments.only):
             with (
                 cluster_of_two_sites(binary, root, base) as cluster,
                 lossy_proxy(base + LOSSY_PORT, base + 1),
@@ -290,6 +348,8 @@ def main() -> None:
                     run_tests(runtimes, "api_test", variables)
                 if "cart" in arguments.only:
                     run_carts(runtimes, cluster)
+                if "take" in arguments.only:
+                    run_takes(runtimes, cluster)
     print(f"passed in {time.monotonic() - started:.0f} s")
 
 

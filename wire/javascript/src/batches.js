@@ -48,6 +48,19 @@ export function startsAtOnce(operations) {
 }
 
 /**
+ * Whether an operation writes a key that an earlier one has read.
+ * @param {{op: string, key: string}[]} operations
+ */
+export function replacesReadValue(operations) {
+  const read = new Set();
+  for (const { op, key } of operations) {
+    if (op === "get") read.add(key);
+    else if (read.has(key)) return true;
+  }
+  return false;
+}
+
+/**
  * Returns an error if the node could serve no operation, so that the batch goes to another node.
  * @param {Uint8Array} body
  */

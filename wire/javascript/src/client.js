@@ -6,7 +6,6 @@ import { Nodes } from "./retries.js";
 
 /** @import { Cluster, Codec, Level } from "./index.d.ts" */
 
-const TIMEOUT_DEFAULT_MS = 2000;
 const RETRY_FOR_DEFAULT_MS = 15_000;
 
 /** A pool of connections to a cluster. */
@@ -19,7 +18,7 @@ export class Client {
    */
   constructor(cluster, options = {}) {
     checkOptions(options, ["timeoutMs", "retryForMs"]);
-    const { timeoutMs = TIMEOUT_DEFAULT_MS, retryForMs = RETRY_FOR_DEFAULT_MS } = options;
+    const { timeoutMs, retryForMs = RETRY_FOR_DEFAULT_MS } = options;
     this.#nodes = new Nodes(cluster, { timeoutMs, retryForMs });
   }
 

@@ -19,7 +19,12 @@ export function readProfile(options?: { path?: string; port?: number; ca?: strin
 
 /** A pool of connections to a cluster. */
 export class Client {
-  /** `timeoutMs` limits a node's work on one read or write, and `retryForMs` the retries. */
+  /**
+   * `timeoutMs` limits a node's work on one read or write, and `retryForMs` the retries.
+   *
+   * Without `timeoutMs`, the limit is 2 s, but an atomic batch that gets a key and then writes it waits for up
+   * to five minutes, since its result may hold the only copy of the value.
+   */
   constructor(cluster: Cluster, options?: { timeoutMs?: number; retryForMs?: number });
   /** Returns a handle, without a request. `resolve` merges two siblings. */
   keyspace<T>(

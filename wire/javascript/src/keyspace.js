@@ -1,7 +1,7 @@
 // The operations on a keyspace. `index.d.ts` describes them.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { encodeExpiry, encodeOperation, findRefusal, startsAtOnce } from "./batches.js";
+import { encodeExpiry, encodeOperation, findRefusal, replacesReadValue, startsAtOnce } from "./batches.js";
 import { ConditionFailed, Failed, fromProblem } from "./errors.js";
 import { interruptible } from "./iterators.js";
 import { checkOptions } from "./options.js";
@@ -132,6 +132,7 @@ export class Keyspace {
       body: JSON_CODEC.encode({ atomic: options.atomic, operations: encoded }),
       isWrite: operations.some(({ op }) => op !== "get"),
       isRepeatable: !options.atomic && startsAtOnce(operations),
+      handsOverData: options.atomic && replacesReadValue(operations),
       extraMs: BATCH_MS,
       findError: findRefusal,
     });

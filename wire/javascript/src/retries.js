@@ -31,6 +31,7 @@ import { NotSent, readBody, Transport } from "./transport.js";
  * @property {Uint8Array} [body]
  * @property {boolean} [isWrite]
  * @property {boolean} [isRepeatable] Whether an idempotency key protects the repeat of the write.
+ * @property {boolean} [handsOverData] Whether the reply may hold the only copy of a value that the write removes.
  * @property {boolean} [isStream] Whether the body of a successful response is left to the caller.
  * @property {number} [extraMs] How long the route may be silent beyond the time limit of one read or write.
  * @property {number} [timeoutMinMs] The node's default, if that is longer than the client's.
@@ -40,6 +41,9 @@ import { NotSent, readBody, Transport } from "./transport.js";
 
 /** @typedef {{url: URL, failedAt: number}} Node */
 
+const TIMEOUT_DEFAULT_MS = 2000;
+/** The wait for a reply that may hold the only copy of a value, unless the application has set a timeout. */
+const HANDOVER_WAIT_MS = 300_000;
 /** The replicas recognize the repeat of a linearizable write for 10 s. The rest is for the repeat's way there. */
 const REPEAT_WITHIN_MS = 9500;
 /** A repeat needs this much of that time. */
@@ -64,7 +68,7 @@ export class Nodes {
 
   /**
    * @param {Cluster} cluster
-   * @param {{timeoutMs: number, retryForMs: number}} limits
+   * @param {{timeoutMs?: number, retryForMs: number}} limits
    */
   constructor({ urls, tls, login }, limits) {
     if (!Array.isArray(urls) || urls.length === 0 || !urls.every((url) => /^https?:\/\//.test(url))) {
@@ -160,17 +164,20 @@ export class Nodes {
    */
   async #attempt(url, call, leftMs, ageFrom) {
     const { method, headers, body, signal, isWrite = false, extraMs = 0, timeoutMinMs = 0 } = call;
-    const wantedMs = Math.max(this.#limits.timeoutMs, timeoutMinMs) +
+    const wantedMs = Math.max(this.#limits.timeoutMs ?? TIMEOUT_DEFAULT_MS, timeoutMinMs) +
       (body?.length ?? 0) * UPLOAD_MS_PER_BYTE;
     const connectMaxMs = Math.min(CONNECT_WITHIN_MS, leftMs / 2);
     const timeoutMs = Math.min(wantedMs, leftMs - connectMaxMs);
-    const query = new URLSearchParams(withoutUndefined({ ...call.parameters, timeout: duration(timeoutMs) }));
+    // Without `timeout`, the node asks for the outcome for as long as the connection is open.
+    const isPatient = call.handsOverData && this.#limits.timeoutMs === undefined;
+    const timeout = isPatient ? undefined : duration(timeoutMs);
+    const query = new URLSearchParams(withoutUndefined({ ...call.parameters, timeout }));
     const path = `${url.pathname.replace(/(\/v1)?\/?$/, "")}/v1/${call.path}?${query}`;
     const limits = {
       connectMaxMs,
       sendBy: performance.now() + leftMs - timeoutMs,
       ageFrom,
-      silenceMaxMs: Math.ceil(timeoutMs + extraMs + REPLY_MARGIN_MS),
+      silenceMaxMs: isPatient ? HANDOVER_WAIT_MS : Math.ceil(timeoutMs + extraMs + REPLY_MARGIN_MS),
     };
     try {
       const response = await this.#transport.send(url, { method, path, headers, body, signal, ...limits });

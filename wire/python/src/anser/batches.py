@@ -86,6 +86,17 @@ def starts_at_once(operations: Sequence[Get | Put[T] | Delete]) -> bool:
     return len(keys) == len(operations) <= CONCURRENT_KEYS_MAX
 
 
+def replaces_read_value(operations: Sequence[Get | Put[T] | Delete]) -> bool:
+    """Whether an operation writes a key that an earlier one has read."""
+    read = set()
+    for operation in operations:
+        if isinstance(operation, Get):
+            read.add(operation.key)
+        elif operation.key in read:
+            return True
+    return False
+
+
 def find_refusal(body: bytes) -> AnserError | None:
     """Returns an error if the node could serve no operation, so that the batch goes to another node."""
     results = json.loads(body)["results"]

@@ -11,7 +11,7 @@ import httpx
 from .effects import IO_ERRORS, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
 from .operations import Level, Operations
 from .profiles import Cluster
-from .retries import POOL_LIMITS, RETRY_FOR_DEFAULT_S, TIMEOUT_DEFAULT_S, Nodes
+from .retries import POOL_LIMITS, RETRY_FOR_DEFAULT_S, Nodes
 from .values import Codec, Resolver, T
 
 P = ParamSpec("P")
@@ -37,10 +37,12 @@ class Client:
     """A pool of connections to a cluster, which threads can share.
 
     `timeout` limits a node's work on one read or write, and `retry_for` the retries. Both are in seconds.
+    Without `timeout`, the limit is 2 s, but an atomic batch that gets a key and then writes it waits for up
+    to five minutes, since its result may hold the only copy of the value.
     """
 
     def __init__(
-        self, cluster: Cluster, *, timeout: float = TIMEOUT_DEFAULT_S, retry_for: float = RETRY_FOR_DEFAULT_S
+        self, cluster: Cluster, *, timeout: float | None = None, retry_for: float = RETRY_FOR_DEFAULT_S
     ) -> None:
         self._nodes = Nodes(cluster, timeout, retry_for)
         self._http = httpx.Client(verify=cluster.tls or True, limits=POOL_LIMITS, trust_env=False)

@@ -18,6 +18,7 @@ from .batches import (
     encode_expiry,
     encode_operation,
     find_refusal,
+    replaces_read_value,
     starts_at_once,
 )
 from .effects import Emit, Pause, Steps, Stream
@@ -162,6 +163,7 @@ class Operations(Generic[T]):
             json.dumps({"atomic": atomic, "operations": encoded}).encode(),
             is_write=not all(isinstance(operation, Get) for operation in operations),
             is_repeatable=not atomic and starts_at_once(operations),
+            hands_over_data=atomic and replaces_read_value(operations),
             extra_s=BATCH_S,
             find_error=find_refusal,
         )

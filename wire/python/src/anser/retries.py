@@ -28,6 +28,8 @@ from .profiles import Cluster
 
 TIMEOUT_DEFAULT_S = 2.0
 RETRY_FOR_DEFAULT_S = 15.0
+# The wait for a reply that may hold the only copy of a value, unless the application has set a timeout.
+HANDOVER_WAIT_S = 300.0
 # The replicas recognize the repeat of a linearizable write for 10 s. The rest is for the repeat's way there.
 REPEAT_WITHIN_S = 9.5
 # A repeat needs this much of that time.
@@ -58,6 +60,8 @@ class Call:
     is_write: bool = False
     # Whether an idempotency key protects the repeat of the write.
     is_repeatable: bool = True
+    # Whether the reply may hold the only copy of a value that the write removes.
+    hands_over_data: bool = False
     is_stream: bool = False
     # How long the route may be silent beyond the time limit of one read or write.
     extra_s: float = 0
@@ -78,10 +82,11 @@ class Reply:
 class Nodes:
     """Sends calls to the first node that has not failed recently."""
 
-    def __init__(self, cluster: Cluster, timeout_s: float, retry_for_s: float) -> None:
+    def __init__(self, cluster: Cluster, timeout_s: float | None, retry_for_s: float) -> None:
         self._failed_at = {url.rstrip("/").removesuffix("/v1"): -math.inf for url in cluster.urls}
         self._headers = cluster.headers()
-        self._timeout_s = timeout_s
+        self._timeout_s = TIMEOUT_DEFAULT_S if timeout_s is None else timeout_s
+        self._has_own_timeout = timeout_s is not None
         self._retry_for_s = retry_for_s
         self.is_closed = False
 
@@ -148,8 +153,13 @@ class Nodes:
         connect_s = min(CONNECT_WITHIN_S, left_s / 2)
         timeout_s = min(wanted_s, left_s - connect_s)
         parameters = {name: value for name, value in call.parameters.items() if value is not None}
-        query = urlencode({**parameters, "timeout": duration(timeout_s)}, errors="surrogateescape")
         limits = httpx.Timeout(timeout_s + call.extra_s + REPLY_MARGIN_S, connect=connect_s)
+        if call.hands_over_data and not self._has_own_timeout:
+            # Without `timeout`, the node asks for the outcome for as long as the connection is open.
+            limits.read = HANDOVER_WAIT_S
+        else:
+            parameters["timeout"] = duration(timeout_s)
+        query = urlencode(parameters, errors="surrogateescape")
         request = httpx.Request(
             call.method,
             f"{url}/v1/{call.path}?{query}",
