@@ -98,23 +98,40 @@ mod tests {
         assert!(help.contains("--version") && help.contains("Exit status:"), "{help}");
     }
 
-    #[test]
-    fn flags_of_backup_have_groups() {
+    /// Checks that only the common flags of a command lack a heading, and that each heading lists its flag.
+    fn check_groups(command: &str, groups: &[(&str, &str)]) {
         let mut root = crate::Cli::command();
-        let help = root.find_subcommand_mut("backup").unwrap().render_help().to_string();
+        let help = root.find_subcommand_mut(command).unwrap().render_help().to_string();
         assert_eq!(
             entries(&help, "Options:"),
             ["--json", "--profile", "-h,"],
             "give each new flag a heading"
         );
-        for (heading, flag) in [
+        for (heading, flag) in groups {
+            assert!(entries(&help, heading).contains(flag), "{heading} {help}");
+        }
+    }
+
+    #[test]
+    fn flags_of_backup_have_groups() {
+        let groups = [
             ("Reading the cluster:", "--part"),
             ("Files:", "--base"),
             ("Repositories:", "--keep-for"),
             ("Continuous backup:", "--every"),
             ("Inspection:", "--verify"),
-        ] {
-            assert!(entries(&help, heading).contains(&flag), "{heading} {help}");
-        }
+        ];
+        check_groups("backup", &groups);
+    }
+
+    #[test]
+    fn flags_of_restore_have_groups() {
+        let groups = [
+            ("Repositories:", "--before"),
+            ("Files:", "--base"),
+            ("What to restore:", "--prefix"),
+            ("Writing to the cluster:", "--overwrite"),
+        ];
+        check_groups("restore", &groups);
     }
 }

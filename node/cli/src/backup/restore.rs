@@ -86,31 +86,32 @@ pub struct RestoreArgs {
     /// Backups to restore, in this order, or - for stdin
     #[arg(required_unless_present = "repository", value_name = "FILE", value_parser = parse::path())]
     files: Vec<PathBuf>,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Repositories")]
     point: PointArgs,
     /// A base of an incremental backup, if it is not in that backup's directory; may be repeated
-    #[arg(long, value_name = "OLD", value_parser = parse::path())]
+    #[arg(long, value_name = "OLD", value_parser = parse::path(), help_heading = "Files")]
     base: Vec<PathBuf>,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "What to restore")]
     selection: KeySelection,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = "Writing to the cluster")]
     options: RestoreOptions,
     /// Do not ask before --delete-others
-    #[arg(long)]
+    #[arg(long, help_heading = "Writing to the cluster")]
     yes: bool,
     /// Allow parts from different clusters, or from more than 12 hours apart
-    #[arg(long)]
+    #[arg(long, help_heading = "What to restore")]
     allow_mixed: bool,
     /// Restore the grants and revocations even with --keyspace or --prefix
-    #[arg(long, conflicts_with_all = ["no_access", "into"])]
+    #[arg(long, conflicts_with_all = ["no_access", "into"], help_heading = "What to restore")]
     access: bool,
     /// Do not restore the grants and revocations
-    #[arg(long)]
+    #[arg(long, help_heading = "What to restore")]
     no_access: bool,
     /// Maximum number of keys in flight
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..=4096))]
+    #[arg(help_heading = "Writing to the cluster")]
     concurrency: u16,
-    #[command(flatten)]
+    #[command(flatten, next_help_heading = None)]
     client: ClientArgs,
 }
 
