@@ -231,7 +231,7 @@ tests:
           - exp_labels: {severity: ticket, job: anser}
             exp_annotations:
               summary: "rebalancing is stalled with 40 replica moves remaining"
-              what_to_do: "Check `anser cluster status`. Start the nodes that are down. Rebalancing needs a majority of the voters. If a whole site is down, follow deploy/docs/data-centres.md, \"Failover\". Otherwise remove permanently lost nodes with `anser cluster remove NODE --dead`."
+              what_to_do: "Check `anser cluster status`. Start the nodes that are down. Rebalancing needs a majority of the voters. If a whole site is down, follow deploy/docs/data-centres.md, \"Failover\". Otherwise remove permanently lost nodes with `anser cluster remove NODE --dead`, which loses any writes that only they have."
 
   - name: lasting replication lag alerts until it ends, and a short peak does not
     interval: 1m
@@ -733,7 +733,7 @@ tests:
           - exp_labels: {severity: ticket, cause: member_down}
             exp_annotations:
               summary: "tombstone GC has been paused for 1d 0h 5m 0s: member_down"
-              what_to_do: "Tombstones accumulate. `anser cluster status` names the members that GC waits for. Start them, or remove those that will never return."
+              what_to_do: "Tombstones accumulate. `anser cluster status` names the members that GC waits for. Start them, or remove those that will never return, which loses any writes that only they have."
 
   - name: a loss pages until it is healed, also beside a node of 0.5.0, and the next loss pages again
     interval: 1m

@@ -101,7 +101,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "rebalancing is stalled with {{ $value }} replica moves remaining"
-          what_to_do: "Check `anser cluster status`. Start the nodes that are down. Rebalancing needs a majority of the voters. If a whole site is down, follow deploy/docs/data-centres.md, \"Failover\". Otherwise remove permanently lost nodes with `anser cluster remove NODE --dead`."
+          what_to_do: "Check `anser cluster status`. Start the nodes that are down. Rebalancing needs a majority of the voters. If a whole site is down, follow deploy/docs/data-centres.md, \"Failover\". Otherwise remove permanently lost nodes with `anser cluster remove NODE --dead`, which loses any writes that only they have."
 
       - alert: AnserCopiesNotRefilled
         expr: >-
@@ -231,7 +231,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "tombstone GC has been paused for {{ $value | humanizeDuration }}: {{ $labels.cause }}"
-          what_to_do: "Tombstones accumulate. `anser cluster status` names the members that GC waits for. Start them, or remove those that will never return."
+          what_to_do: "Tombstones accumulate. `anser cluster status` names the members that GC waits for. Start them, or remove those that will never return, which loses any writes that only they have."
 
       - alert: AnserCommitsSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(anser_commit_seconds_bucket{job="anser"}[5m]))) > 0.1

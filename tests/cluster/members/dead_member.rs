@@ -33,8 +33,17 @@ fn status_and_console_name_the_times_and_a_command_that_heals() {
     });
     assert!(shown["healing"].as_str().unwrap().contains(command), "{shown}");
 
+    assert!(line.ends_with("which loses any writes that only dead members have"), "{line}");
+    let plan = || cluster.cli("cluster plan remove-dead=n4").exits(0).text();
+    let note = "note: in available keyspaces, recent writes at levels below a quorum";
+    assert!(plan().contains(note) && !plan().contains("warning"), "{}", plan());
+    cluster.cli("keyspace alter default --write one").exits(0);
+    let warning = "warning: recent writes of available keyspaces may be permanently lost with n4";
+    wait_for("the plan warns", SOON, || plan().contains(warning));
+
     let id = row(&status, "n4")[7];
-    cluster.cli(&command.strip_prefix("anser ").unwrap().replace("n4", id)).exits(0);
+    let removed = cluster.cli(&command.strip_prefix("anser ").unwrap().replace("n4", id)).exits(0);
+    assert!(removed.err.contains(warning), "{removed:?}");
     cluster.wait_ring_known();
     assert_eq!(dead_members(), json!([]));
     cluster.cli("put k v --consistency all").exits(0);

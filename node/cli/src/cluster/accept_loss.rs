@@ -36,10 +36,10 @@ kept, even older versions of those keys: values may be stale, and deleted keys m
 Try recovery first: start any nodes that are down, and restore quarantined data directories,
 or save their data with `anser store salvage`.
 
-Remove permanently lost nodes with `anser cluster remove NODE --dead`. That needs a majority of the
-voters. Without one, name all lost nodes with --without. They must stay switched off: if one returns,
-the writes that it accepts are lost. A keyspace is dropped if it is replicated only to data centres
-whose nodes are all abandoned.
+Remove permanently lost nodes with `anser cluster remove NODE --dead`, which loses any writes that only
+they have. That needs a majority of the voters. Without one, name all lost nodes with --without. They
+must stay switched off: if one returns, the writes that it accepts are lost. A keyspace is dropped if
+it is replicated only to data centres whose nodes are all abandoned.
 
 Accepting a loss voids the guarantees of linearizable keyspaces for the affected partitions. Stop the
 applications that rely on their locks, revisions or counters first.
@@ -221,7 +221,7 @@ fn check_abandoned(
     let removals =
         names(cluster, given_up).into_iter().map(|name| format!("`anser cluster remove {name} --dead`"));
     Err(Failure::usage(format!(
-        "the remaining voters can still remove these nodes; run {}",
+        "the remaining voters can still remove these nodes; that loses any writes that only they have; run {}",
         removals.collect::<Vec<_>>().join(", ")
     )))
 }

@@ -133,8 +133,8 @@ fn reuse_name(
     let Some(removal) = removal else {
         return Err(Failure::usage(format!(
             "a node named {name} already exists with a different key; if it is dead, run `anser cluster \
-             replace {name} ADDRESS --dead`; otherwise give the new node another name, or run `anser cluster \
-             remove {name}` first"
+             replace {name} ADDRESS --dead` with the new node's address, which loses any writes that only dead \
+             members have; otherwise give the new node another name, or run `anser cluster remove {name}` first"
         )));
     };
     // Changes apply in order, and the name must be free before the join.
@@ -152,7 +152,7 @@ pub(super) fn check_removals(
             return Err(Failure::usage(format!(
                 "node {name} appears to be dead and cannot transfer its replicas; start it first or, if it \
                  is permanently lost, remove it as dead (`--dead`, or remove-dead={name}), which \
-                 re-replicates from the other nodes"
+                 re-replicates from the other nodes and loses any writes that only dead members have"
             )));
         }
         if *change == MemberChange::RemoveDead && !is_dead(cluster, name) && is_member(cluster, name) {

@@ -67,7 +67,8 @@ mod tests {
         assert_eq!(
             lines[0],
             "n4 has been down since at least 2027-01-15T08:00:00Z (5 min); re-replication starts in 55 min; start \
-             it or, if it is permanently lost, re-replicate now with `anser cluster remove n4 --dead`"
+             it or, if it is permanently lost, re-replicate now with `anser cluster remove n4 --dead`, which \
+             loses any writes that only dead members have"
         );
         assert_eq!(lines[LINES_MAX..], ["--json describes all 100 members that are down"]);
     }

@@ -77,6 +77,7 @@ Example:
     /// Decommission a node, or remove a dead one
     #[command(after_help = "\
 The node transfers its replicas and then leaves the cluster. It cannot rejoin with the same key.
+--dead loses any writes that only dead members have. Check first with `anser cluster plan`.
 
 Examples:
   anser cluster remove n3           decommission n3; stop it when the command has finished
@@ -98,6 +99,7 @@ Examples:
     #[command(after_help = "\
 Adds the new node, as `anser join` does, and removes the old node in the same change.
 With --dead, the new node may reuse the old node's name and address.
+--dead loses any writes that only dead members have. Check first with `anser cluster plan`.
 
 Examples:
   anser cluster replace n3 10.0.0.4:7400
@@ -120,6 +122,7 @@ Examples:
 Changes: join=HOST:PORT, weight=NODE:WEIGHT, drain=NODE, keep=NODE, remove=NODE, remove-dead=NODE.
 NODE is a name, ID or address.
 They are applied atomically, so data moves only once. If one is invalid, none is applied.
+remove-dead loses any writes that only dead members have. Check first with `anser cluster plan`.
 
 Example:
   anser cluster apply remove=n2 weight=n3:200")]

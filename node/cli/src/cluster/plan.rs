@@ -12,11 +12,16 @@ use anser_node::config::ByteSize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// Not a warning, since it holds for every removal: the ring does not know the levels of single requests.
+const LOW_LEVELS_NOTE: &str = "note: in available keyspaces, recent writes at levels below a quorum, such as \
+    one or local_one, may be only on a dead member, and are then lost with it";
+
 /// Arguments of `anser cluster plan`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Takes the same changes as `anser cluster apply`, but does not apply them. Warns if a keyspace would
-lose its last replicas, or if a new data centre would be created.
+lose its last replicas, if recent writes may be lost with dead members, or if a new data centre would
+be created.
 
 Example:
   anser cluster plan remove=n2 weight=n3:200")]
@@ -45,11 +50,20 @@ pub enum Sizes {
 impl PlanArgs {
     pub async fn run(self) -> Result<(), Failure> {
         let (planned, warnings) = self.plan().await.map_err(|failure| failure.at("cluster plan"))?;
+        let note = self.has_unwarned_removal(&warnings).then_some(LOW_LEVELS_NOTE);
         if self.client.json {
+            note.into_iter().for_each(output::note);
             return output::json(&document(&planned, &warnings));
         }
         output::line(&text(&planned, Sizes::Estimates))?;
-        warnings::lines(&warnings).try_for_each(|line| output::line(&line))
+        warnings::lines(&warnings).try_for_each(|line| output::line(&line))?;
+        note.into_iter().try_for_each(output::line)
+    }
+
+    /// Whether a dead member is removed without a warning about its recent writes.
+    fn has_unwarned_removal(&self, warnings: &[Warning]) -> bool {
+        self.changes.iter().any(|change| matches!(change, ChangeRequest::RemoveDead(_)))
+            && !warnings.iter().any(|warning| matches!(warning, Warning::RecentWritesAtRisk { .. }))
     }
 
     async fn plan(&self) -> Result<(Planned, Vec<Warning>), Failure> {

@@ -18,6 +18,9 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+/// Follows each advice to remove a member. A request can choose the level `one` in any available keyspace.
+const LOSS: &str = "which loses any writes that only dead members have";
+
 /// This node, at the time of a report.
 #[derive(Clone, Copy)]
 pub(super) struct Observer {
@@ -135,8 +138,11 @@ fn millis(duration: Duration) -> u64 {
 pub fn describe_healing(dead: &DeadMember) -> String {
     let name = &dead.member;
     let remedy = format!(
-        "start it or, if it is permanently lost, re-replicate now with `anser cluster remove {name} --dead`"
+        "start it or, if it is permanently lost, re-replicate now with `anser cluster remove {name} --dead`, \
+         {LOSS}"
     );
+    let replacement =
+        format!("start a new node and run `anser cluster replace {name} ADDRESS --dead` with its address");
     match dead.healing {
         HealingOutlook::Scheduled { in_ms: 0 } => "re-replication is about to start".to_owned(),
         HealingOutlook::Scheduled { in_ms } => {
@@ -146,8 +152,8 @@ pub fn describe_healing(dead: &DeadMember) -> String {
         HealingOutlook::Finished => "other members hold all its replicas".to_owned(),
         HealingOutlook::Off => format!("automatic re-replication is off; {remedy}"),
         HealingOutlook::Held(Guard::TooFewNodes) => format!(
-            "its data centre has too few nodes for re-replication; start it or, if it is permanently lost, start \
-             a new node and run `anser cluster replace {name} ADDRESS --dead`"
+            "its data centre has too few nodes for re-replication; start it or, if it is permanently lost, \
+             {replacement}, {LOSS}"
         ),
         HealingOutlook::Held(Guard::HalfDown) => {
             "re-replication waits while half of its data centre is down; check the network, and start the nodes"
@@ -161,8 +167,8 @@ pub fn describe_healing(dead: &DeadMember) -> String {
         HealingOutlook::SiteDown => "nothing is re-replicated while its whole data centre is down".to_owned(),
         HealingOutlook::LastReplicas => format!(
             "it may hold the last copy of some data, which its removal or replacement would destroy; start it if \
-             you can; `anser cluster plan remove-dead={name}` shows the partitions that would be lost, but not \
-             the recent writes; to give the data up, remove it or run `anser cluster replace {name} ADDRESS --dead`"
+             you can; `anser cluster plan remove-dead={name}` shows what may be lost; to give the data up, \
+             remove it, or {replacement}"
         ),
         _ => "re-replication is held back".to_owned(),
     }

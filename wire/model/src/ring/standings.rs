@@ -46,6 +46,12 @@ impl QuorumSizes {
     pub fn min(self, other: QuorumSizes) -> QuorumSizes {
         QuorumSizes { overall: self.overall.min(other.overall), local: self.local.min(other.local) }
     }
+
+    /// Whether a member meets either quorum together with `partners` others, of which `local_partners` are in
+    /// its data centre.
+    pub fn are_met_with(self, partners: usize, local_partners: usize) -> bool {
+        1 + partners >= self.overall || 1 + local_partners >= self.local
+    }
 }
 
 impl DirectoryStanding {
@@ -83,6 +89,15 @@ impl Confirmations {
         let others = self.standings.iter().filter(|(other, _)| *other != member);
         let partners = others.filter(|(_, standing)| standing.may_share_writes_with(own));
         Some((partners.map(|(other, standing)| (*other, &standing.dc)).collect(), own.quorums))
+    }
+
+    /// Whether two directories may have writes that only they share. One without a standing has confirmed
+    /// every exclusion, and is not excluded.
+    pub(super) fn may_share_writes(&self, one: &Member, other: &Member) -> bool {
+        match (self.standings.get(one), self.standings.get(other)) {
+            (Some(one), Some(other)) => one.may_share_writes_with(other),
+            _ => !self.is_excluded(one) && !self.is_excluded(other),
+        }
     }
 
     pub(super) fn check(&self, ring_version: RingVersion) -> Result<(), &'static str> {

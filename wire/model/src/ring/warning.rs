@@ -81,6 +81,12 @@ pub enum Warning {
         /// The data centre.
         dc: DcName,
     },
+    /// Members that are removed as dead may have the last copies of writes in available keyspaces, which were
+    /// acknowledged at `quorum`, at `local_quorum` or at a keyspace's default level.
+    RecentWritesAtRisk {
+        /// The members.
+        nodes: Vec<NodeName>,
+    },
 }
 
 impl Record {
@@ -98,7 +104,9 @@ impl Record {
         let losses = self.keyspaces.iter().filter_map(|keyspace| self.loss(keyspace, next));
         let altered = self.keyspaces.iter().flat_map(|keyspace| self.replication_warnings(keyspace, next));
         let voided = self.keyspaces.iter().filter_map(|keyspace| self.majority_loss(keyspace, next));
-        losses.chain(voided).chain(created).chain(altered).collect()
+        let nodes = self.removed_holders_of_writes(next);
+        let recent = (!nodes.is_empty()).then_some(Warning::RecentWritesAtRisk { nodes });
+        losses.chain(voided).chain(recent).chain(created).chain(altered).collect()
     }
 
     fn replication_warnings(&self, before: &Keyspace, next: &Record) -> Vec<Warning> {
@@ -243,6 +251,13 @@ impl fmt::Display for Warning {
                 f,
                 "linearizable keyspace {keyspace} leaves data centre {dc}: nodes there will delete their replicas and \
                  forward its requests to another data centre"
+            ),
+            Warning::RecentWritesAtRisk { nodes } => write!(
+                f,
+                "recent writes of available keyspaces may be permanently lost with {}: the members that are gone could \
+                 have acknowledged them alone, at quorum, local_quorum or a keyspace's default write level; to keep \
+                 those writes, start a dead member instead of removing it",
+                joined(nodes, ", ")
             ),
         }
     }

@@ -118,6 +118,13 @@ fn outage() -> impl Strategy<Value = (Record, BTreeSet<NodeId>)> {
     })
 }
 
+/// The warnings for a change, without that about recent writes.
+fn replica_warnings(record: &Record, next: &Record) -> Vec<Warning> {
+    let mut warnings = record.warnings(next);
+    warnings.retain(|warning| !matches!(warning, Warning::RecentWritesAtRisk { .. }));
+    warnings
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -152,7 +159,7 @@ proptest! {
                 expected.push(Warning::PartitionsLost { keyspace, partitions, total: PARTITIONS });
             }
         }
-        prop_assert_eq!(record.warnings(&next), expected);
+        prop_assert_eq!(replica_warnings(&record, &next), expected);
         prop_assert!(converged(next).placement.members().iter().all(|member| !lost.contains(&member.node)));
     }
 }
@@ -181,7 +188,7 @@ fn only_data_centre_of_a_keyspace_can_be_removed_only_when_dead() {
         assert!(refusal.contains("`anser keyspace drop local`"), "{refusal}");
     }
     let next = apply(&record, &change_all(&[1, 2], &MemberChange::RemoveDead)).unwrap();
-    assert_eq!(record.warnings(&next), [Warning::KeyspaceDropped { keyspace: keyspace("local") }]);
+    assert_eq!(replica_warnings(&record, &next), [Warning::KeyspaceDropped { keyspace: keyspace("local") }]);
     assert_eq!(converged(next).keyspaces.len(), 1);
 }
 
@@ -193,9 +200,9 @@ fn second_of_two_removals_warns_if_rebalancing_has_not_finished() {
     assert_eq!(record.warnings(&first), []);
     let partitions = usize::from(PARTITIONS) - held_by(&record, &Replicas::PerDc(2), 1);
     let lost = Warning::PartitionsLost { keyspace: keyspace("pair"), partitions, total: PARTITIONS };
-    assert_eq!(first.warnings(&remove(&first, 2)), [lost]);
+    assert_eq!(replica_warnings(&first, &remove(&first, 2)), [lost]);
     let rebalanced = converged(first);
-    assert_eq!(rebalanced.warnings(&remove(&rebalanced, 2)), []);
+    assert_eq!(replica_warnings(&rebalanced, &remove(&rebalanced, 2)), []);
 }
 
 fn join(id: u8, dc_id: u8) -> MemberChange {

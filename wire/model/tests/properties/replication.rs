@@ -278,6 +278,10 @@ fn losing_the_destination_data_centre_does_not_drop_the_keyspace() {
     let nodes = lost.iter().map(|entry| entry.member.node).collect();
     let forced = Change::ForceRemove { nodes, members: kept.iter().map(|entry| entry.member).collect() };
     let rescued = apply(&record, &forced).unwrap();
-    assert_eq!(record.warnings(&rescued).len(), 1, "only that the keyspace leaves dc2");
+    let warnings = record.warnings(&rescued);
+    assert!(
+        matches!(warnings[..], [Warning::RecentWritesAtRisk { .. }, Warning::DataCentreLeft { .. }]),
+        "no partition is lost: {warnings:?}"
+    );
     assert_eq!(settled(rescued).keyspaces[1].replicas, table(&[(1, 3)]));
 }

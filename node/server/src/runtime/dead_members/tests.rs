@@ -104,7 +104,9 @@ fn outlook_follows_the_cluster_and_advises_only_commands_that_it_accepts() {
     for (record, dead, replace_after, outlook, command) in table {
         let member = first_dead(record, dead, replace_after);
         assert_eq!(member.healing, outlook);
-        assert_eq!(describe_healing(&member).split('`').nth(1), command, "{outlook:?}");
+        let advice = describe_healing(&member);
+        assert_eq!(advice.split('`').nth(1), command, "{outlook:?}");
+        assert_eq!(advice.contains("loses any writes"), command.is_some(), "{advice}");
     }
 }
 
@@ -126,6 +128,7 @@ fn removal_of_the_last_replicas_is_not_advised() {
                 describe_healing(&member).split('`').nth(1),
                 Some("anser cluster plan remove-dead=n2")
             );
+            assert!(describe_healing(&member).ends_with("ADDRESS --dead` with its address"));
         }
     }
     let outlook = first_dead(&with_cache(4, 2), &[2], hour).healing;

@@ -64,8 +64,9 @@ impl fmt::Display for HeldHealing {
         match self.guard {
             Guard::HalfDown => write!(
                 f,
-                "at least half of data centre {dc} is down; check the network and start its nodes, or remove \
-                 those that will never return with `anser cluster remove NODE --dead`"
+                "at least half of data centre {dc} is down; check the network and start its nodes; their \
+                 removal can lose acknowledged writes, so if some will never return, check for data loss with \
+                 `anser cluster plan remove-dead=NODE` before you run `anser cluster remove NODE --dead`"
             ),
             Guard::TooFewNodes => write!(
                 f,

@@ -11,11 +11,13 @@
 #[cfg(test)]
 mod tests;
 
-use crate::id::NodeId;
+use crate::id::{Member, NodeId};
+use crate::name::{DcName, NodeName};
 use crate::ring::autopilot::confirmations::Quorums;
 use crate::ring::autopilot::guard::HeldRemoval;
 use crate::ring::record::Record;
-use crate::ring::roster::MemberState;
+use crate::ring::roster::{MemberState, RosterEntry};
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 impl Record {
@@ -56,9 +58,7 @@ impl Record {
             (silent.map(|entry| (entry.member, &entry.dc)).collect(), Quorums::of(self).in_dc(&own.dc))
         });
         let local_partners = partners.iter().filter(|(_, dc)| **dc == own.dc).count();
-        let meets_quorum = 1 + partners.len() >= quorums.overall;
-        let meets_local_quorum = 1 + local_partners >= quorums.local;
-        if !meets_quorum && !meets_local_quorum {
+        if !quorums.are_met_with(partners.len(), local_partners) {
             return None;
         }
         let is_partner =
@@ -69,6 +69,34 @@ impl Record {
             is_quorum_alone: quorums.local == 1,
             partners: self.member_names(is_partner),
             lost_directories: lost.count(),
+        })
+    }
+
+    /// The members that `next` removes, and that may have the last copy of a write that a quorum
+    /// acknowledged: they could have formed it with directories that `next` lacks too.
+    pub(in crate::ring) fn removed_holders_of_writes(&self, next: &Record) -> Vec<NodeName> {
+        let standings = &self.confirmations.standings;
+        let members = self.roster.iter().map(|entry| (entry.member, &entry.dc));
+        let directories = members.chain(standings.iter().map(|(member, standing)| (*member, &standing.dc)));
+        let gone: BTreeMap<Member, &DcName> = directories.filter(|(member, _)| !next.lists(member)).collect();
+        if gone.is_empty() {
+            return Vec::new();
+        }
+        let current_quorums = Quorums::of(self);
+        let has_formed_quorum = |own: &RosterEntry| {
+            let is_partner = |other: &Member| {
+                *other != own.member && self.confirmations.may_share_writes(&own.member, other)
+            };
+            let partners = || gone.iter().filter(|(other, _)| is_partner(other));
+            let local_partners = partners().filter(|(_, dc)| ***dc == own.dc).count();
+            let quorums = match standings.get(&own.member) {
+                Some(standing) => standing.quorums,
+                None => current_quorums.in_dc(&own.dc),
+            };
+            quorums.are_met_with(partners().count(), local_partners)
+        };
+        self.member_names(|node| {
+            next.entry(node).is_none() && self.entry(node).is_some_and(has_formed_quorum)
         })
     }
 

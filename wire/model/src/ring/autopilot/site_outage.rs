@@ -118,6 +118,8 @@ mod tests {
                 let line = outage.explain(blocker);
                 assert_eq!(line.contains("dc2 is down; leave its nodes"), is_site_down, "{line}");
                 assert_ne!(line.contains("--dead"), is_site_down, "{line}");
+                let warns = line.contains("check for data loss") || line.contains("give those writes up");
+                assert!(is_site_down || warns, "{line}");
             }
         }
     }

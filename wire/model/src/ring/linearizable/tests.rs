@@ -106,7 +106,10 @@ fn removing_a_majority_of_the_replicas_is_a_warning() {
     let warnings = |nodes: &[u8]| {
         let changes = nodes.iter().map(|node| (entry(*node).name, MemberChange::RemoveDead)).collect();
         let remove = Change::Members(MemberChanges { changes, since: None, fewer_replicas: true });
-        record.warnings(&record.next(ChangeId(9), &remove).unwrap().unwrap())
+        let mut warnings = record.warnings(&record.next(ChangeId(9), &remove).unwrap().unwrap());
+        // That one concerns the available keyspace `default`.
+        warnings.retain(|warning| !matches!(warning, Warning::RecentWritesAtRisk { .. }));
+        warnings
     };
     assert_eq!(warnings(&[1, 4]), []);
     assert_eq!(
