@@ -72,6 +72,7 @@ impl ApiCall {
         let store = session.api.store.clone();
         // Before any wait, which the age would not include.
         let first_attempt = first_attempt(&head.headers, || store.now_ms())?;
+        let arrived_ms = head.headers.contains_key(&IDEMPOTENCY_KEY).then(|| store.now_ms());
         let last_stall = store.sockets().detector().last_end();
         let caller = session.authenticate(&head.headers).await?;
         // A password may have waited for its verification.
@@ -97,7 +98,7 @@ impl ApiCall {
         let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
         let level = query.parsed("consistency", str::parse::<Level>)?;
         let timeout = query.duration("timeout", TIMEOUT_MAX)?;
-        let scope = Scope { store, caller, keyspace, level, timeout, first_attempt };
+        let scope = Scope { store, caller, keyspace, level, timeout, first_attempt, arrived_ms };
         Ok(ApiCall { api: session.api, scope, query, headers: head.headers, body, key })
     }
 

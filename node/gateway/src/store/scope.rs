@@ -51,6 +51,8 @@ pub struct Scope {
     pub timeout: Option<Duration>,
     /// If the caller repeats its writes: the time of their first attempt.
     pub first_attempt: Option<RepeatedAttempt>,
+    /// If the caller may repeat its writes: the Unix time at which they reached this node.
+    pub arrived_ms: Option<u64>,
 }
 
 /// A put or a delete.
@@ -94,6 +96,7 @@ impl Scope {
             level: None,
             timeout: None,
             first_attempt: None,
+            arrived_ms: None,
         }
     }
 
@@ -150,7 +153,7 @@ impl Scope {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
                 rid: shared_id.unwrap_or(rid),
-                issued,
+                issued: if may_repeat { self.limit_to_arrival(issued) } else { issued },
                 expires: write.expires_at_ms,
                 body: write.body.clone(),
                 context: context.clone(),
@@ -184,13 +187,19 @@ impl Scope {
         shared_id: Option<RequestId>,
     ) -> Result<ExecuteReply, StoreError> {
         let command = write.command(condition);
+        let first_attempt = self.first_attempt.filter(|_| shared_id.is_some());
+        if let Some(first_attempt) = first_attempt {
+            // Boxed, so that it does not enlarge the future of every write.
+            Box::pin(sleep(first_attempt.time_until_latest(self.store.now_ms()))).await;
+        }
         let request = |rid, issued, retry: bool| {
+            let issued = if shared_id.is_some() { self.limit_to_arrival(issued) } else { issued };
             let rid = shared_id.unwrap_or(rid);
             // Another node may have sent it before. The mark keeps that attempt from following this one.
             let retry = retry || shared_id.is_some();
             let mut request =
                 Request { rid, issued, retry, commands: vec![command.clone()], extension: None };
-            if let Some(first_attempt) = self.first_attempt.filter(|_| shared_id.is_some()) {
+            if let Some(first_attempt) = first_attempt {
                 first_attempt.mark(&mut request);
             }
             ClientRequest::Execute(Box::new(ExecuteRequest {

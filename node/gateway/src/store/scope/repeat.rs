@@ -17,9 +17,13 @@ use anser_proto::client::{ContextArg, Failure, PutReceipt, PutReply};
 use anser_proto::consensus::mismatch::Mismatch;
 use anser_proto::consensus::register::ExecuteReply;
 use anser_proto::types::condition::condition_of;
+use std::time::Duration;
 
 /// Covers the requests' ways to their nodes, and the difference between the nodes' clocks.
 const MARGIN_MS: u64 = 1000;
+/// The part of that margin by which a first attempt's timestamp may follow its arrival. A busy key refuses
+/// old timestamps, so a write that has waited for admission needs some.
+const WAIT_MARGIN_MS: u64 = 500;
 
 /// The first attempt of a write that its client now repeats.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +33,12 @@ pub struct RepeatedAttempt {
 }
 
 impl RepeatedAttempt {
+    /// The time until the end of its period. A repeat that was recorded under a future time would make its
+    /// key refuse the writes of other clients, once it is evicted.
+    pub(super) fn time_until_latest(self, now_ms: u64) -> Duration {
+        Duration::from_millis(self.sent_at_ms.saturating_add(MARGIN_MS).saturating_sub(now_ms).min(MARGIN_MS))
+    }
+
     /// Makes a request the repeat of this attempt.
     pub(super) fn mark(self, request: &mut Request) {
         let earliest = Hlc::from_ms(self.sent_at_ms.saturating_sub(MARGIN_MS));
@@ -39,6 +49,12 @@ impl RepeatedAttempt {
 }
 
 impl Scope {
+    /// Keeps the timestamp of a write within the period that a repeat assumes, however long the write has
+    /// waited at this node.
+    pub(super) fn limit_to_arrival(&self, issued: Hlc) -> Hlc {
+        self.arrived_ms.map_or(issued, |arrived_ms| issued.min(Hlc::from_ms(arrived_ms + WAIT_MARGIN_MS)))
+    }
+
     /// Repeats a put as the command that a coordinator would make of it, since a put has no extension.
     pub(super) async fn repeat_put(
         &self,

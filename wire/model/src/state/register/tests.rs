@@ -187,7 +187,6 @@ fn first_attempt_that_its_retry_overtook_is_never_applied() {
     assert_eq!(register.entry(), None);
 }
 
-/// I-402: a batch with a retry evicts no result for its age that is under five minutes old.
 #[test]
 fn repeat_is_recorded_under_a_timestamp_that_covers_its_first_attempt() {
     let at = Hlc::from_ms;
@@ -209,6 +208,7 @@ fn repeat_is_recorded_under_a_timestamp_that_covers_its_first_attempt() {
     }
 }
 
+/// I-402: a batch with a retry evicts no result for its age that is under five minutes old.
 #[test]
 fn retry_that_slow_rounds_have_delayed_gets_its_result() {
     let mut register = Register::default();

@@ -17,6 +17,8 @@ use std::rc::Rc;
 struct Replica {
     register: Register,
     elapsed_ms: u64,
+    /// Lets requests happen before the gateway's time, which is constant.
+    behind_ms: u64,
     /// Whether the cluster has a member of protocol 6.
     refuses_extensions: bool,
     delays_next: bool,
@@ -25,7 +27,7 @@ struct Replica {
 
 impl Replica {
     fn propose(&mut self, request: Request) -> Verdict {
-        let now_ms = WALL_MS + self.elapsed_ms;
+        let now_ms = WALL_MS + self.elapsed_ms - self.behind_ms;
         let proposer = ProposingReplica {
             owner: 1,
             clock: Hlc::from_ms(now_ms),
@@ -50,7 +52,7 @@ impl Replica {
     fn delete(&mut self, seq: u64) {
         let verdict = self.propose(Request {
             rid: RequestId { writer: 1, seq },
-            issued: Hlc::from_ms(WALL_MS + self.elapsed_ms),
+            issued: Hlc::from_ms(WALL_MS + self.elapsed_ms - self.behind_ms),
             retry: false,
             commands: vec![Command::Delete { condition: Condition::None }],
             extension: None,
@@ -132,6 +134,33 @@ fn first_attempt_does_not_follow_a_repeat_of_any_age() {
             replica.delete(0);
             let verdict = replica.propose_delayed();
             assert_eq!(replica.register.entry(), None, "after {elapsed_ms} ms: {verdict:?}");
+        });
+    }
+}
+
+#[test]
+fn first_attempt_that_has_waited_at_its_node_does_not_follow_an_evicted_repeat() {
+    after_delayed_attempt(async |replica, scope, write| {
+        let sent_at_ms = WALL_MS - 5000;
+        let repeat = Scope { first_attempt: Some(RepeatedAttempt { sent_at_ms }), ..scope.clone() };
+        let first = Scope { first_attempt: None, arrived_ms: Some(sent_at_ms), ..scope.clone() };
+        replica.borrow_mut().behind_ms = 3000;
+        repeat.put_if(write, Condition::None).await.unwrap();
+        (0..RECENT_MAX as u64).for_each(|seq| replica.borrow_mut().delete(seq));
+        replica.borrow_mut().behind_ms = 0;
+        assert!(first.put_if(write, Condition::None).await.unwrap_err().is_unknown());
+        assert_eq!(replica.borrow().register.entry(), None);
+    });
+}
+
+#[test]
+fn early_repeat_waits_for_the_time_under_which_it_is_recorded() {
+    for (age_ms, wait_ms) in [(20, 980), (1500, 0)] {
+        after_delayed_attempt(async |_, scope, write| {
+            let first_attempt = Some(RepeatedAttempt { sent_at_ms: WALL_MS - age_ms });
+            let sent = tokio::time::Instant::now();
+            Scope { first_attempt, ..scope.clone() }.put_if(write, Condition::None).await.unwrap();
+            assert!((wait_ms..wait_ms + 20).contains(&sent.elapsed().as_millis()), "{:?}", sent.elapsed());
         });
     }
 }
