@@ -15,7 +15,14 @@ const RESULTS_MAX = 3;
  */
 const TASKS = {
   "deploy/index.html": ["set up a production cluster", "install a cluster"],
-  "deploy/docs/backup.html": ["how do I back up my data", "restore from backup", "point in time recovery"],
+  "deploy/docs/backup.html": [
+    "how do I back up my data",
+    "restore from backup",
+    "point in time recovery",
+    "backup",
+    "restore a deleted key",
+    "undelete",
+  ],
   "deploy/docs/certificates.html": ["renew certificates"],
   "deploy/docs/configuration.html": ["change a setting"],
   "deploy/docs/data-centres.html": ["add a second data center", "multi datacenter replication"],
