@@ -129,7 +129,7 @@ pub fn authorize_locally(
         // join.
         (Sender::Node(..), Body::Gossip(_)) if envelope.to.role == Role::Membership => Ok(()),
         (Sender::Node(_, node), _)
-            if envelope.ring_version > record.ring_version && !record.removed.contains(&node) =>
+            if envelope.ring_version > record.ring_version && !record.has_removed(&node) =>
         {
             Err(Denial::RingBehind(record.ring_version))
         }
@@ -150,7 +150,7 @@ pub fn is_revoked(sender: Sender<'_>, record: &Record) -> bool {
     match sender {
         Sender::Client(name) | Sender::Operator(name) => record.access.is_revoked(name),
         Sender::Node(name, node) => {
-            record.access.is_revoked(name) && record.entry(&node).is_none() && !record.removed.contains(&node)
+            record.access.is_revoked(name) && record.entry(&node).is_none() && !record.has_removed(&node)
         }
     }
 }

@@ -146,7 +146,7 @@ impl View {
 
     /// Whether the node has left the cluster for good.
     pub fn is_removed(&self, node: &NodeId) -> bool {
-        self.ring.as_ref().is_some_and(|ring| ring.record().removed.contains(node))
+        self.ring.as_ref().is_some_and(|ring| ring.record().has_removed(node))
     }
 
     pub fn is_dead(&self, node: &NodeId) -> bool {

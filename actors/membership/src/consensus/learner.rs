@@ -62,10 +62,10 @@ pub(crate) fn check_record(
 
 /// Whether `record` can descend from `own` and come from `sender`. [`check_record`] verifies the secret.
 fn is_plausible(own: &Record, record: &Record, sender: &NodeId) -> bool {
-    let is_accounted_for = |node: &NodeId| record.entry(node).is_some() || record.removed.contains(node);
+    let is_accounted_for = |node: &NodeId| record.entry(node).is_some() || record.has_removed(node);
     record.entry(sender).is_some()
         && (record.partitions, record.seed) == (own.partitions, own.seed)
-        && own.removed.iter().all(|node| record.removed.contains(node))
+        && own.removed.iter().all(|node| record.has_removed(node))
         && own.roster.iter().all(|entry| is_accounted_for(&entry.member.node))
 }
 
@@ -161,7 +161,7 @@ impl Consensus {
     /// Handles a message from a node that the adopted record does not list.
     pub fn on_non_member(&mut self, cx: &mut Context, peers: &PeerTable, from: ReplyTo, gossip: Gossip) {
         let Some(own) = cx.record() else { return };
-        if own.removed.contains(&from.node()) {
+        if own.has_removed(&from.node()) {
             // Two nodes that have removed each other must not answer each other for ever.
             if gossip != Gossip::Removed {
                 cx.reply(from, Gossip::Removed);

@@ -206,7 +206,7 @@ impl Difference<'_> {
                 None => self.note(EventKind::Join, format!("added {} to {}", entry.name, entry.dc)),
             }
         }
-        for node in after.removed.iter().filter(|node| before.removed.binary_search(node).is_err()) {
+        for node in after.removed.iter().filter(|node| !before.has_removed(node)) {
             match before.entry(node) {
                 // A leaving member is excluded only if it has fallen silent.
                 Some(old) if old.state == MemberState::Leaving && !before.is_excluded(node) => {

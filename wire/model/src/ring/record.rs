@@ -205,6 +205,11 @@ impl Record {
         profiles.filter_map(|profile| self.placement.epoch(profile, partition)).max().unwrap_or_default()
     }
 
+    /// Whether a node was removed permanently.
+    pub fn has_removed(&self, node: &NodeId) -> bool {
+        self.removed.binary_search(node).is_ok()
+    }
+
     /// Looks up a member by node ID.
     #[inline]
     pub fn entry(&self, node: &NodeId) -> Option<&RosterEntry> {

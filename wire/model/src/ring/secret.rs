@@ -18,7 +18,7 @@ impl Record {
 
     /// Proof for a removed node that the cluster removed it. `None` if it was not removed.
     pub fn removal_proof(&self, node: &NodeId) -> Option<[u8; 32]> {
-        if !self.removed.contains(node) {
+        if !self.has_removed(node) {
             return None;
         }
         let key = self.mac_keys.last()?;

@@ -16,7 +16,7 @@ use crate::ring::roster::RosterEntry;
 impl Record {
     /// Checks the rules that do not depend on the number of members. Returns the policy that applies.
     pub fn applicable_policy(&self, applicant: &RosterEntry) -> Result<&JoinPolicy, JoinRefusal> {
-        if self.removed.contains(&applicant.member.node) {
+        if self.has_removed(&applicant.member.node) {
             return Err(JoinRefusal::RemovedKey);
         }
         if self.access.is_revoked(applicant.name.as_str()) {
@@ -80,7 +80,7 @@ impl Record {
     /// The next record, in which the keys of these applicants are removed, so that no later record can admit
     /// them (I-219). `None` if each is a member, or is removed already.
     pub fn without_applicants(&self, applicants: impl IntoIterator<Item = NodeId>) -> Option<Record> {
-        let is_undecided = |node: &NodeId| self.entry(node).is_none() && !self.removed.contains(node);
+        let is_undecided = |node: &NodeId| self.entry(node).is_none() && !self.has_removed(node);
         let mut withdrawn = applicants.into_iter().filter(is_undecided).peekable();
         withdrawn.peek()?;
         let mut next = Record { ring_version: self.ring_version.next(), prev: self.hash(), ..self.clone() };

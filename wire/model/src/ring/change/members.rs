@@ -88,7 +88,7 @@ impl Record {
     fn change_member(&mut self, name: &NodeName, change: &MemberChange) -> Result<(), ChangeError> {
         let at = self.roster.iter().position(|entry| entry.name == *name);
         if let MemberChange::Join { member, dc, zone, weight } = change {
-            if self.removed.contains(&member.node) {
+            if self.has_removed(&member.node) {
                 return Err(ChangeError::WasRemoved(name.clone()));
             }
             if at.is_some() || self.roster.iter().any(|entry| entry.member.node == member.node) {

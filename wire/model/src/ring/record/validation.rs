@@ -52,7 +52,7 @@ impl Record {
             && self.cluster_name == before.cluster_name
             && (self.partitions, self.seed) == (before.partitions, before.seed)
             && self.last_keyspace >= before.last_keyspace
-            && before.removed.iter().all(|node| self.removed.contains(node))
+            && before.removed.iter().all(|node| self.has_removed(node))
     }
 
     fn check_header(&self) -> Result<(), &'static str> {
@@ -105,8 +105,7 @@ impl Record {
         if !self.partitions.is_power_of_two() {
             return Err("has a partition count that is not a power of two");
         }
-        let is_known =
-            |member: &Member| self.lists(member) || self.removed.binary_search(&member.node).is_ok();
+        let is_known = |member: &Member| self.lists(member) || self.has_removed(&member.node);
         self.placement.check(self.partitions, is_known)?;
         if let Some(target) = &self.target {
             target.check(self.partitions, is_known)?;
