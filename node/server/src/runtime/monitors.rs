@@ -6,6 +6,7 @@ pub(super) mod disk_hang;
 pub(super) mod disk_space;
 pub(super) mod partial_cuts;
 pub(super) mod quarantine;
+pub(super) mod removed_peers;
 pub(super) mod stalled_rebuild;
 pub(super) mod stuck_actors;
 pub(super) mod upgrade;

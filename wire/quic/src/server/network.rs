@@ -117,6 +117,14 @@ impl NetworkHandle {
         }
     }
 
+    /// Forgets the addresses and byte counts of the matching peers. A peer stays for as long as it is
+    /// connected or has queued messages, and is known again if it connects.
+    pub fn forget_peers(&self, matches: impl Fn(&NodeId) -> bool) {
+        for node in self.0.forget_peers(matches) {
+            self.0.stats.peers.forget(&node);
+        }
+    }
+
     /// Makes one attempt to connect to a node whose ID is unknown. [`InboundSink::peer_discovered`] reports
     /// the ID.
     pub fn dial_seed(&self, address: SocketAddr) {

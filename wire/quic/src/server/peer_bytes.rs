@@ -32,7 +32,7 @@ impl ByteCounts {
     }
 }
 
-/// The counts of every peer that has connected.
+/// The counts of every peer that has connected, until it is forgotten.
 #[derive(Debug, Default)]
 pub struct PeerBytes(Mutex<BTreeMap<NodeId, Connections>>);
 
@@ -63,6 +63,10 @@ impl PeerBytes {
     pub(crate) fn track(&self, node: NodeId, connection: &Connection) -> Tracked<'_> {
         self.lock().entry(node).or_default().open.push(connection.clone());
         Tracked { peers: self, node, stable_id: connection.stable_id() }
+    }
+
+    pub(crate) fn forget(&self, node: &NodeId) {
+        self.lock().remove(node);
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Connections>> {

@@ -149,6 +149,16 @@ impl NetworkState {
         self.peers.read().unwrap_or_else(PoisonError::into_inner).values().cloned().collect()
     }
 
+    /// Forgets the matching peers that are idle, and returns them.
+    pub fn forget_peers(&self, matches: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
+        // Every connection and every dial holds its peer. The lock keeps a new one from getting it.
+        let is_idle = |peer: &Arc<Peer>| {
+            Arc::strong_count(peer) == 1 && peer.links().into_iter().all(|link| link.queue.is_empty())
+        };
+        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        peers.extract_if(|node, peer| matches(node) && is_idle(peer)).map(|(node, _)| node).collect()
+    }
+
     /// Returns the peer, and creates it if it is unknown.
     pub fn peer_or_new(&self, node: NodeId) -> Arc<Peer> {
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);

@@ -73,3 +73,24 @@ async fn queued_request_is_sent_once_the_node_is_up() {
     node.sink.until(|events| events.answers.len() == 1).await;
     node.sink.inspect(|events| assert_eq!(events.answers[0].0, InboundOrigin::Node(late.id)));
 }
+
+#[tokio::test]
+async fn peer_is_forgotten_once_it_has_disconnected() {
+    let ca = TestCa::new("prod");
+    let node = ca.node("a");
+    let removed = ca.node("b");
+    let removed_id = removed.id;
+    let member = NodeId([9; 16]);
+    node.handle.set_address(member, node.address());
+    node.connect_to(&removed).await;
+    let is_known_after_forgetting = || {
+        node.handle.forget_peers(|peer| *peer == removed_id);
+        node.handle.peer(removed_id).is_some()
+    };
+    assert!(is_known_after_forgetting(), "it must still learn of its removal");
+
+    removed.network.close().await;
+    node.sink.until(|_| !is_known_after_forgetting()).await;
+    assert!(node.handle.stats().peers.totals().is_empty());
+    assert!(node.handle.peer(member).is_some());
+}

@@ -12,8 +12,8 @@ use crate::runtime::actors::budget;
 use crate::runtime::actors::clock::NodeClock;
 use crate::runtime::actors::threads::Arbiters;
 use crate::runtime::monitors::{
-    client_expiry, config_drift, disk_hang, disk_space, partial_cuts, quarantine, stalled_rebuild,
-    stuck_actors, upgrade, usage_reports, wan_traffic,
+    client_expiry, config_drift, disk_hang, disk_space, partial_cuts, quarantine, removed_peers,
+    stalled_rebuild, stuck_actors, upgrade, usage_reports, wan_traffic,
 };
 use crate::runtime::network::{certificates, enrolment, seeds, udp_buffers};
 use crate::runtime::status::console::ClusterOverview;
@@ -128,6 +128,7 @@ impl Node {
         monitors.spawn_local(upgrade::watch(switchboard.clone()));
         monitors.spawn_local(usage_reports::watch(config.clone(), page, switchboard.clone()));
         monitors.spawn_local(wan_traffic::watch(switchboard.clone(), network.handle()));
+        monitors.spawn_local(removed_peers::watch(switchboard.clone(), network.handle()));
         monitors.spawn_local(partial_cuts::watch(switchboard.clone(), network.handle()));
         monitors.spawn_local(own.clone().follow(identity.node, switchboard.clone()));
         monitors.spawn_local(seeds::dial(config.seeds.clone(), own, switchboard.clone(), network.handle()));
