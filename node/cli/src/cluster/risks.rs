@@ -61,10 +61,14 @@ impl Risks {
         let expiring_clients =
             reply.as_ref().and_then(|reply| Risk::of_expiring_clients(clients.as_deref()?, reply.now_ms));
         let outage = ring.site_outage(cluster);
+        let is_gc_paused =
+            reply.iter().flat_map(|reply| &reply.reports).any(|(_, report)| report.gc_pause.is_some());
+        let last_removal_ms = if is_gc_paused { client.last_removal_ms(cluster).await } else { None };
         let members = reply.map(|reply| {
             let context = RiskContext {
                 now_ms: reply.now_ms,
                 is_site_down: !outage.dcs().is_empty(),
+                last_removal_ms,
                 member: &|node| name_of(cluster, node),
                 keyspace: &|id| ring.keyspace_name(id).map(ToString::to_string),
             };

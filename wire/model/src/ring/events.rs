@@ -166,6 +166,11 @@ pub struct ClusterEvent {
 }
 
 impl ClusterEvent {
+    /// The Unix time of the last removal of a dead member among some events.
+    pub fn last_removal_ms(events: &[ClusterEvent]) -> Option<u64> {
+        events.iter().filter(|event| event.kind == EventKind::Removal).map(|event| event.at_ms).max()
+    }
+
     /// The cause of an automatic change; `None` for a requested one.
     pub fn cause(&self) -> Option<&'static str> {
         self.requester.is_none().then_some(self.kind.automatic_cause())

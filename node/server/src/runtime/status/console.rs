@@ -20,7 +20,8 @@ use crate::runtime::switchboard::Switchboard;
 use anser_machine::DirectoryTrust;
 use anser_model::NodeId;
 use anser_model::ring::{
-    Blocker, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas, RosterEntry,
+    Blocker, ClusterEvent, Conflicts, Durability, Keyspace, MemberState, QuorumKind, Record, Replicas,
+    RosterEntry,
 };
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::risk::DeadMember;
@@ -52,6 +53,7 @@ impl ClusterOverview {
         let context = RiskContext {
             now_ms: switchboard.clock().now().wall_ms,
             is_site_down: !outage.dcs().is_empty(),
+            last_removal_ms: ClusterEvent::last_removal_ms(&record.events),
             member: &|node| facts.name_of(node),
             keyspace: &|id| record.keyspace_by_id(id).map(|keyspace| keyspace.name.to_string()),
         };

@@ -54,6 +54,9 @@ struct GcPause {
     waits_for: Vec<String>,
     #[serde(skip)]
     is_site_down: bool,
+    /// Whether a dead member was removed during the pause.
+    #[serde(skip)]
+    has_outlasted_removal: bool,
     age_seconds: u64,
 }
 
@@ -86,6 +89,8 @@ pub struct RiskContext<'a> {
     pub now_ms: u64,
     /// Whether a whole data centre is down.
     pub is_site_down: bool,
+    /// The Unix time of the last removal of a dead member, if one is known.
+    pub last_removal_ms: Option<u64>,
     /// The name of a member.
     pub member: &'a dyn Fn(&NodeId) -> String,
     /// The name of a keyspace, unless it was dropped.
@@ -111,6 +116,7 @@ impl MemberRisks {
             cause: cause.name(),
             waits_for: members.iter().map(context.member).collect(),
             is_site_down: context.is_site_down,
+            has_outlasted_removal: context.last_removal_ms > Some(*since_ms),
             age_seconds: age_seconds(*since_ms),
         });
         let seconds_until = |at_ms: u64| at_ms.saturating_sub(now_ms) / 1000;
@@ -257,6 +263,10 @@ fn gc_pause(members: &[&MemberRisks], cause: GcPauseCause) -> Option<Risk> {
         GcPauseCause::MemberDown if pauses().any(|(_, pause)| pause.is_site_down) => {
             format!("a data centre is down; watch the disk space, and {}", SiteOutage::REMEDY)
         }
+        GcPauseCause::MemberDown if pauses().any(|(_, pause)| pause.has_outlasted_removal) => format!(
+            "a member is down ({awaited}), and the removal of another did not end the pause; start it, or remove \
+             it; if members often die, shorten `remove_after`"
+        ),
         GcPauseCause::MemberDown => format!("a member is down ({awaited}); start it, or remove it"),
         GcPauseCause::Refused => {
             format!("a member holds hints or does not serve ({awaited}); see its `/ready`")

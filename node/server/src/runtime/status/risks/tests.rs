@@ -12,6 +12,7 @@ fn members(reports: &[RiskReport]) -> Vec<MemberRisks> {
     let context = RiskContext {
         now_ms: NOW_MS,
         is_site_down: false,
+        last_removal_ms: None,
         member: &|node| format!("n{}", node.0[0]),
         keyspace: &|id| (id.0 == 2).then(|| "jobs".to_owned()),
     };
@@ -74,11 +75,32 @@ fn pauses_with_one_cause_share_a_line_of_bounded_length() {
 
 #[test]
 fn pause_during_the_outage_of_a_site_advises_no_removal() {
-    let context =
-        RiskContext { now_ms: NOW_MS, is_site_down: true, member: &|_| "n1".to_owned(), keyspace: &|_| None };
+    let context = RiskContext {
+        now_ms: NOW_MS,
+        is_site_down: true,
+        last_removal_ms: Some(NOW_MS),
+        member: &|_| "n1".to_owned(),
+        keyspace: &|_| None,
+    };
     let risks = Risk::list([&MemberRisks::new(&NodeId([1; 16]), &paused(1), &context)]);
     let line = &risks[0].message;
     assert!(line.contains("leave its nodes in the ring") && !line.contains("remove"), "{line}");
+}
+
+#[test]
+fn pause_that_has_outlasted_a_removal_advises_earlier_removals() {
+    let advises = |removed_hours_ago: u64| {
+        let context = RiskContext {
+            now_ms: NOW_MS,
+            is_site_down: false,
+            last_removal_ms: Some(NOW_MS - removed_hours_ago * HOUR_MS),
+            member: &|_| "n1".to_owned(),
+            keyspace: &|_| None,
+        };
+        let risks = Risk::list([&MemberRisks::new(&NodeId([1; 16]), &paused(80), &context)]);
+        risks[0].message.contains("shorten `remove_after`")
+    };
+    assert_eq!([7, 81].map(advises), [true, false]);
 }
 
 #[test]
