@@ -37,6 +37,8 @@ pub(crate) struct TombstoneIndex {
     cursor: Bytes,
     /// The lowest deleted key that did not fit.
     overflow: Option<Bytes>,
+    /// The earliest expiry among the keys with a value that did not fit.
+    refused_expiry_ms: Option<u64>,
 }
 
 /// The index entry of one key.
@@ -89,7 +91,9 @@ impl TombstoneIndex {
         if let Entry::Occupied(old) = place {
             old.remove();
         }
-        if !is_expiring && self.overflow.as_ref().is_none_or(|lowest| key.as_bytes() < lowest) {
+        if is_expiring {
+            self.refused_expiry_ms = Some(dead_from_ms.min(self.refused_expiry_ms.unwrap_or(u64::MAX)));
+        } else if self.overflow.as_ref().is_none_or(|lowest| key.as_bytes() < lowest) {
             self.overflow = Some(key.as_bytes().clone());
         }
     }
@@ -171,6 +175,18 @@ impl TombstoneIndex {
 
     pub fn has_overflowed(&self) -> bool {
         self.overflow.is_some()
+    }
+
+    pub fn has_refused_expiry(&self) -> bool {
+        self.refused_expiry_ms.is_some()
+    }
+
+    /// Treats all keys as overflowed, once a key that did not fit has expired. The scans that follow find
+    /// the next such expiry, since the index refuses its key again.
+    pub fn overflow_if_expired(&mut self, now_ms: u64) {
+        if self.refused_expiry_ms.take_if(|expiry_ms| *expiry_ms <= now_ms).is_some() {
+            self.overflow = Some(Bytes::new());
+        }
     }
 
     /// Takes the key from which the memtables may hold deleted keys that are not indexed.

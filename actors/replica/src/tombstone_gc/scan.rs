@@ -1,7 +1,7 @@
 //! Refills the tombstone index from the memtables and SSTables when it runs low.
 //!
 //! A pass over the SSTables reads one page at a time, and only where their metadata lists dead keys. The
-//! memtables are scanned only after the index has overflowed.
+//! memtables are scanned only after the index has overflowed, or a key that did not fit has expired.
 
 use super::run::REPLY_TIMEOUT_MS;
 use crate::config::ReplicaConfig;
@@ -21,6 +21,8 @@ const PASS_INTERVAL_MS: u64 = 60_000;
 const PASS_INTERVAL_MS_MAX: u64 = 24 * 3_600_000;
 /// Interval after a pass that could not read every partition.
 const RETRY_INTERVAL_MS: u64 = 5_000;
+/// Interval between two checks whether a key that did not fit into the index has expired.
+const EXPIRY_CHECK_INTERVAL_MS: u64 = 60_000;
 /// Pause between two pages, which leaves time for requests.
 const PAGE_PAUSE_MS: u64 = 50;
 
@@ -44,18 +46,24 @@ pub(crate) struct TombstoneScan {
     empty_passes: u32,
     next_page_at: Tick,
     next_memtable_scan_at: Tick,
+    next_expiry_check_at: Tick,
 }
 
 impl TombstoneScan {
     pub(super) fn wakes_at(&self, shard: &Shard) -> Option<Tick> {
         let is_needed = shard.tombstones.is_low() && shard.assignment.is_some();
-        is_needed.then(|| match shard.tombstones.has_overflowed() {
-            true => self.next_page_at.min(self.next_memtable_scan_at),
-            false => self.next_page_at,
-        })
+        let memtable_scan_at = shard.tombstones.has_overflowed().then_some(self.next_memtable_scan_at);
+        let expiry_check_at = shard.tombstones.has_refused_expiry().then_some(self.next_expiry_check_at);
+        is_needed
+            .then(|| memtable_scan_at.into_iter().chain(expiry_check_at).fold(self.next_page_at, Tick::min))
     }
 
     pub(super) fn on_timeout(&mut self, shard: &mut Shard, scans: &mut Scans, now: Now, out: &mut Outbox) {
+        let checks_expiry = shard.tombstones.has_refused_expiry() && self.next_expiry_check_at <= now.tick;
+        if self.wakes_at(shard).is_some() && checks_expiry {
+            self.next_expiry_check_at = now.tick.plus_ms(EXPIRY_CHECK_INTERVAL_MS);
+            shard.tombstones.overflow_if_expired(now.wall_ms);
+        }
         if self.wakes_at(shard).is_some() && self.next_memtable_scan_at <= now.tick {
             self.scan_memtables(shard, now);
         }
@@ -150,7 +158,7 @@ pub(super) fn seek_own_partition(config: &ReplicaConfig, key: Bytes) -> Option<(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::{Bench, KEYSPACE, key, write};
+    use crate::tests::{Bench, KEYSPACE, WALL_MS, key, write};
     use anser_model::state::{Supersedes, Write};
     use anser_proto::replicate::PageKey;
 
@@ -172,6 +180,33 @@ mod tests {
             assert_eq!(scan.interval_ms(), interval_ms);
             assert_eq!(shard.tombstones.len(), 1);
         }
+    }
+
+    #[test]
+    fn short_expiry_is_found_although_long_ones_fill_the_index() {
+        let mut bench = Bench::new();
+        let far_ms = WALL_MS + PASS_INTERVAL_MS_MAX;
+        let at =
+            |number: u32| StoreKey::new(PartitionId(1), KEYSPACE, KeyPosition(0), &key(&number.to_string()));
+        (0..50_000).for_each(|number| bench.replica.shard.tombstones.update(&at(number), Some(far_ms), true));
+        let names = ["expires first", "expires later"];
+        for (name, after_ms) in names.into_iter().zip([1_000, 2_000]) {
+            bench.mint(
+                name,
+                Write { expires: Some(WALL_MS + after_ms), ..write(1, "v", Supersedes::Nothing) },
+            );
+        }
+        let Bench { replica, now, .. } = &mut bench;
+        let shard = &mut replica.shard;
+        let mut scan = TombstoneScan { empty_passes: 20, next_page_at: Tick(u64::MAX), ..Default::default() };
+        let mut dead_keys_at = |scan: &mut TombstoneScan, ms: u64| {
+            let now = Now { tick: now.tick.plus_ms(ms), wall_ms: WALL_MS + ms };
+            scan.on_timeout(shard, &mut Scans::default(), now, &mut Outbox::new());
+            shard.tombstones.dead_keys(now.wall_ms).count()
+        };
+        assert_eq!(dead_keys_at(&mut scan, 1_000), 1);
+        assert_eq!(scan.interval_ms(), PASS_INTERVAL_MS, "the key may have been flushed");
+        assert_eq!(dead_keys_at(&mut scan, 2_000), 1, "scans are a minute apart");
     }
 
     #[test]
