@@ -47,6 +47,7 @@ use early_flush::EarlyFlush;
 use fence::Fence;
 use log_tail::LogTail;
 use pending::PendingBudget;
+use queries::dead_spans::DeadSpans;
 use queries::pins::ShardPins;
 use queries::waiters::Waiters;
 use reports::ShardReports;
@@ -142,6 +143,8 @@ pub(crate) struct Shard {
     pub disk_space: ShardSpace,
     /// Whether every member understands `ReplicaReply::Hidden`.
     pub reports_hidden_writes: bool,
+    /// Whether every member understands `ReplicaReply::ListedWithResume`.
+    pub reports_resume_points: bool,
     /// Whether the data format lets the status slot hold accepted losses.
     pub stores_acceptances: bool,
     /// Whether every member can decode the extensions of paged collections.
@@ -151,6 +154,7 @@ pub(crate) struct Shard {
     pub gc_delayed_until: Tick,
     /// See [`anser_machine::ClockOffsets::confirmed_base_ms`].
     pub confirmed_base_ms: Option<i64>,
+    pub dead_spans: DeadSpans,
     pub waiters: Waiters,
     pub pins: ShardPins,
     pub minter: Minter,
@@ -177,11 +181,13 @@ impl Shard {
             log: LogTail::new(PendingBudget::new(config.limits.pending_max, config.limits.pending_bytes_max)),
             disk_space: ShardSpace::ENOUGH,
             reports_hidden_writes: false,
+            reports_resume_points: false,
             stores_acceptances: false,
             may_extend_pages: false,
             tombstones: TombstoneIndex::default(),
             gc_delayed_until: Tick(0),
             confirmed_base_ms: None,
+            dead_spans: DeadSpans::default(),
             waiters: Waiters::default(),
             pins: ShardPins::default(),
             minter: Minter { author, counter: 0 },

@@ -3,6 +3,7 @@
 mod answers;
 mod corruption;
 mod crash;
+mod dead_spans;
 mod discarded;
 mod disk;
 mod disk_space;

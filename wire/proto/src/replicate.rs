@@ -9,7 +9,7 @@
 use crate::consensus::register::{RegisterReply, RegisterRequest};
 use crate::feed::changes::{ChangeListing, ListChanges, LookUpChanges, PollShard, ShardChanges};
 use crate::queries::pin::{PinReply, PinRequest};
-use crate::queries::range::{ListRange, RangeListing};
+use crate::queries::range::{ListRange, ListingWithResume, RangeListing};
 use crate::queries::scan::{KeyListing, ListKeys};
 use crate::queries::watch::{Arm, Follow, JournalExcerpt};
 pub use crate::quorum::key_location::KeyLocation;
@@ -107,7 +107,7 @@ pub enum ReplicaRequest {
     Register(Box<RegisterRequest>),
     /// Executes a batch of updates. Sent only to a replica on the coordinator's own node. Reply: `Applied`.
     ApplyCommands(Box<ApplyCommands>),
-    /// Like `ListKeys`, in a grouped keyspace. Reply: `Listed`.
+    /// Like `ListKeys`, in a grouped keyspace. Reply: `Listed` or `ListedWithResume`.
     ListRange(Box<ListRange>),
     /// Registers a waiter for a watch. Replies: `Armed`, and later at most one `Changed`.
     Arm(Box<Arm>),
@@ -323,6 +323,8 @@ pub enum ReplicaReply {
     /// Instead of `Durable`, from protocol 7: the key has a timestamp from a wrong clock, which the stored
     /// state's minter has missed. That timestamp may hide the minted write.
     Hidden,
+    /// Instead of `Listed`, from protocol 7: the page of a range query starts with dead keys.
+    ListedWithResume(Box<ListingWithResume>),
 }
 
 impl PageKey {
@@ -420,6 +422,7 @@ impl ReplicaReply {
             | ReplicaReply::Nodes { .. }
             | ReplicaReply::Keys(_)
             | ReplicaReply::Listed(_)
+            | ReplicaReply::ListedWithResume(_)
             | ReplicaReply::Armed
             | ReplicaReply::Journal(_)
             | ReplicaReply::Changed
@@ -447,6 +450,7 @@ impl ReplicaReply {
             ReplicaReply::DurableAll { seqs } => size_of_val(seqs.as_slice()),
             ReplicaReply::Keys(listing) => listing.payload_bytes(),
             ReplicaReply::Listed(listing) => listing.payload_bytes(),
+            ReplicaReply::ListedWithResume(listing) => listing.payload_bytes(),
             ReplicaReply::Journal(excerpt) => excerpt.payload_bytes(),
             ReplicaReply::Register(reply) => reply.payload_bytes(),
             ReplicaReply::Pin(reply) => reply.payload_bytes(),

@@ -95,6 +95,8 @@ pub enum Capability {
     UsageReports,
     /// [`ClientRequest::DescribeDeadMembers`](crate::client::ClientRequest::DescribeDeadMembers).
     DeadMemberReports,
+    /// [`ReplicaReply::ListedWithResume`](crate::replicate::ReplicaReply::ListedWithResume).
+    ResumePoints,
 }
 
 impl Capability {
@@ -116,6 +118,7 @@ impl Capability {
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
             | Capability::MessageRuns
+            | Capability::ResumePoints
             | Capability::HiddenWrites
             | Capability::UnlockedReads
             | Capability::LargeTransactions

@@ -19,6 +19,7 @@ mod anchor;
 pub(crate) mod form;
 pub(crate) mod registers;
 mod request;
+mod resume;
 mod states;
 
 use crate::config::{RESTARTS_MAX, retry_delay_us};
@@ -288,6 +289,7 @@ impl ScanPage {
         let listing = match reply {
             ReplicaReply::Keys(listing) => self.states.add_keys(listing),
             ReplicaReply::Listed(listing) => self.states.add_range(*listing),
+            ReplicaReply::ListedWithResume(listing) => self.states.add_with_resume(*listing),
             ReplicaReply::Pin(PinReply::Gone) => {
                 if let Some(source) = self.sources.get_mut(at) {
                     source.status = Status::Gone;
@@ -414,8 +416,9 @@ impl ScanPage {
         let is_reported = |node: &NodeId| self.request.scan.all_reachable && !is_read(node);
         let unread = self.plan.current_replicas().copied().filter(is_reported).collect();
         let form = self.request.form();
+        let next_start = self.next_start(next);
         let entries = self.states.merge(next, form, cx.now.wall_ms);
-        Progress::Done(form.reply(RangeReply { entries, next: next.cloned(), unread }))
+        Progress::Done(form.reply(RangeReply { entries, next: next_start, unread }))
     }
 
     /// Ends a page that too few replicas can serve. A snapshot is lost only if its pins can never return.

@@ -109,6 +109,7 @@ pub(crate) fn open(shard: &mut Shard, parts: Vec<LostPart>, out: &mut Outbox) ->
 pub(crate) fn apply_damage(shard: &mut Shard, out: &mut Outbox) {
     shard.engine.set_damaged(shard.status.holes.damaged_tables().cloned().collect());
     shard.engine.set_masks(shard.status.holes.masks());
+    shard.dead_spans.clear();
     shard.status.holes.ticket = Some(shard.ids.ticket());
     shard.flush_if_due(out);
     shard.reports.storage(&shard.engine, out);

@@ -3,6 +3,7 @@
 use crate::feed::changes::ChangeFilter;
 use crate::queries::listing;
 use crate::queries::pins::{UnreadablePin, admit_read};
+use crate::queries::resume::{self, Resume};
 use crate::quorum::admission::{admit_listing, admit_transfer, check_intact};
 use crate::requester::Requester;
 use crate::shard::Shard;
@@ -11,13 +12,14 @@ use crate::span;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use anser_machine::Now;
 use anser_model::merkle::{Fingerprint, TreeId, short};
 use anser_model::ring::KeyPosition;
 use anser_model::state::BadState;
 use anser_model::{GcGeneration, Key, KeyspaceId, PartitionId};
 use anser_proto::Refusal;
 use anser_proto::queries::pin::PinToken;
-use anser_proto::queries::range::{KeyBounds, LISTED_KEYS_MAX, ListRange};
+use anser_proto::queries::range::{KeyBounds, LISTED_KEYS_MAX, ListRange, ListingWithResume};
 use anser_proto::queries::scan::{KeySelection, ListKeys};
 use anser_proto::quorum::sync::KeyRange;
 use anser_proto::replicate::{HolePage, KeySet, KeySpan, PageEntry, PageKey, ReadHole, ReplicaReply};
@@ -233,6 +235,16 @@ impl PageRequest {
         Ok(entries)
     }
 
+    /// The resume point of a page, if it belongs to a range query and starts with dead keys.
+    pub fn resume(&self, page: &EntryPage<Stored>, shard: &mut Shard, now: Now) -> Option<Resume> {
+        match &self.filter {
+            PageFilter::Listing(request, Some(bounds)) if self.pin.is_none() && self.changes.is_none() => {
+                resume::of_page(shard, now, &request.keys, bounds, page)
+            }
+            _ => None,
+        }
+    }
+
     /// The reply with a page. `with_hole` is the range of the page, if some keys in it may be lost.
     pub fn reply(
         &self,
@@ -311,6 +323,19 @@ impl PageRequest {
                 }
             }
         })
+    }
+}
+
+/// Adds a resume point to the reply with a listing.
+pub(super) fn with_resume(reply: ReplicaReply, resume: Option<Resume>) -> ReplicaReply {
+    match (reply, resume) {
+        (ReplicaReply::Listed(listing), Some(resume)) => {
+            ReplicaReply::ListedWithResume(Box::new(ListingWithResume {
+                listing: *listing,
+                resume: resume.at,
+            }))
+        }
+        (reply, _) => reply,
     }
 }
 

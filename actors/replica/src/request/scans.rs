@@ -7,7 +7,7 @@
 //! page says whether it has a hole, and is sent only once all of it is durable. The numbers of active, idle
 //! and waiting scans are bounded.
 
-use super::page::{Bounds, PageFilter, PageRequest, partition_end};
+use super::page::{Bounds, PageFilter, PageRequest, partition_end, with_resume};
 use crate::damage::holes::on_corruption;
 use crate::queries::pins::{UnreadablePin, fail_read};
 use crate::queries::throttle::ScanThrottle;
@@ -200,13 +200,17 @@ impl Scans {
                     self.throttle.on_page_read(now.tick, &page, request.changes.is_some());
                     let is_too_large =
                         request.is_listing() && open.scan.held_bytes() > IDLE_LISTING_BYTES_MAX;
-                    let lsn = page.lsn;
+                    let resume = request.resume(&page, shard, now);
+                    // A crash could undo a skipped tombstone as well as a listed one.
+                    let lsn = page.lsn.max(resume.as_ref().and_then(|resume| resume.lsn));
                     let continues = page.more && !is_too_large && !request.is_foreground();
                     let covered =
                         before.map(|before| covered(before, page.more.then(|| remaining(&open.scan))));
                     let with_hole = covered.filter(|keys| shard.status.holes.lacks_part_of(keys));
                     match request.reply(page, with_hole.as_ref(), shard, due_by_ms) {
-                        Ok(reply) => shard.log.return_when_synced(&requester, reply, lsn, out),
+                        Ok(reply) => {
+                            shard.log.return_when_synced(&requester, with_resume(reply, resume), lsn, out)
+                        }
                         Err(refusal) => return fail_read(shard, &requester, request.pin, refusal, out),
                     }
                     break continues;

@@ -57,6 +57,9 @@ impl Shard {
     ) {
         assert!(!self.pins.holds_key(key), "a key of a held keyspace must not change");
         self.tombstones.update(key, dead_from_ms, has_value);
+        if !self.dead_spans.is_empty() {
+            self.dead_spans.on_write(key, encoded);
+        }
         // The Merkle tree exchanges the key's old fingerprint for its new one. The caller has read the old
         // state, so its fingerprint can be computed.
         let compute = || stored.entry.as_ref()?.fingerprint(key.as_bytes()).ok();

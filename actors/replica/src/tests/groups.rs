@@ -23,7 +23,7 @@ fn with_group_in(mut ring: Record, config: ReplicaConfig, keys: usize) -> Bench 
     bench
 }
 
-fn whole_group() -> KeyBounds {
+pub fn whole_group() -> KeyBounds {
     KeyBounds {
         from: "{g}".into(),
         to: Some("{g~".into()),
@@ -33,7 +33,7 @@ fn whole_group() -> KeyBounds {
     }
 }
 
-fn ask(bench: &mut Bench, bounds: KeyBounds) -> Vec<Answer> {
+pub fn ask(bench: &mut Bench, bounds: KeyBounds) -> Vec<Answer> {
     let mut list = all_of(bench, "{g}");
     let (_, position) = bench.ring.position_of(KEYSPACE, &key("{g}"));
     list.keys.first = position.0;

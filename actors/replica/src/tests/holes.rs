@@ -3,6 +3,7 @@
 mod accepted;
 mod by_key;
 mod closing;
+mod dead_spans;
 mod histories;
 mod lost_records;
 mod opening;

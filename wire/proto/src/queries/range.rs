@@ -104,6 +104,16 @@ pub struct RangeListing {
     pub owner: u64,
 }
 
+/// A listing of a range query that starts with dead keys.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListingWithResume {
+    /// The listing, which includes those of the dead keys that fit.
+    pub listing: RangeListing,
+    /// The resume point: up to here, the replica has only keys that need no merge to be known as dead. It may
+    /// lie beyond the end of the listing. `None` if it is the end of the range.
+    pub resume: Option<Boundary>,
+}
+
 /// One key of a [`RangeListing`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RangeEntry {
@@ -149,6 +159,13 @@ impl RangeListing {
         };
         let next_bytes = self.next.as_ref().map_or(0, |next| next.key.len());
         next_bytes + self.entries.iter().map(entry_bytes).sum::<usize>()
+    }
+}
+
+impl ListingWithResume {
+    /// The approximate payload size, for admission control.
+    pub fn payload_bytes(&self) -> usize {
+        self.listing.payload_bytes() + self.resume.as_ref().map_or(0, |resume| resume.key.len())
     }
 }
 

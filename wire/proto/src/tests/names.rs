@@ -395,6 +395,7 @@ fn replica_reply_name(reply: &ReplicaReply) -> String {
         ReplicaReply::Stamp { .. } => "replicated stamp".into(),
         ReplicaReply::Keys(_) => "replicated keys".into(),
         ReplicaReply::Listed(_) => "replicated listed".into(),
+        ReplicaReply::ListedWithResume(_) => "replicated listed with resume".into(),
         ReplicaReply::PartialPage { more: Some(_), .. } => "replicated partial page".into(),
         ReplicaReply::PartialPage { more: None, .. } => "replicated last partial page".into(),
         ReplicaReply::HolePage(_) => "replicated hole page".into(),

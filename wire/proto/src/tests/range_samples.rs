@@ -5,7 +5,8 @@ use crate::Body;
 use crate::admin::AdminRequest;
 use crate::client::{ClientReply, ClientRequest, Failure, Outcome};
 use crate::queries::range::{
-    Boundary, KeyBounds, ListRange, RangeEntry, RangeListing, RangeOptions, RangeReply, RangeRequest,
+    Boundary, KeyBounds, ListRange, ListingWithResume, RangeEntry, RangeListing, RangeOptions, RangeReply,
+    RangeRequest,
 };
 use crate::queries::scan::{
     KeyContent, KeyFingerprint, KeySelection, ListKeys, ScanRequest, ScannedKey, WantedStates,
@@ -83,6 +84,7 @@ pub(super) fn ranges() -> Vec<Body> {
     let fingerprint = KeyFingerprint { position: 6, hash: u64::MAX };
     let entries = [None, Some("state".into())].map(|state| RangeEntry { fingerprint, key: key(), state });
     let listing = RangeListing { entries: entries.into(), next, owner: 8 };
+    let resume = Some(Boundary { position: 6, key: "{g}z".into() });
     vec![
         Body::Admin(AdminRequest::ChangeRing { id: ChangeId(300), change: creation() }),
         Body::Client(ClientRequest::DescribeGroups),
@@ -92,7 +94,8 @@ pub(super) fn ranges() -> Vec<Body> {
         reply(Outcome::Range(Box::new(page))),
         reply(Outcome::Failed(Failure::NotGrouped)),
         Body::Replicate(ReplicaRequest::ListRange(Box::new(ListRange { list, bounds }))),
-        Body::Replicated(ReplicaReply::Listed(Box::new(listing))),
+        Body::Replicated(ReplicaReply::Listed(Box::new(listing.clone()))),
+        Body::Replicated(ReplicaReply::ListedWithResume(Box::new(ListingWithResume { listing, resume }))),
         Body::Synced(SyncReply::GroupsListed { tree, source: node(3), keys: 1000 }),
     ]
 }

@@ -79,6 +79,7 @@ impl ScanPage {
     ) -> Progress {
         // An owner belongs to a whole partition, so any key will do.
         let Ok(key) = Key::new("-") else { unreachable!("a key may have one byte") };
+        let next_start = self.next_start(next);
         let sources = core::mem::take(&mut self.sources);
         let states = &mut self.states;
         let listings: Vec<&ReplicaListing> = sources
@@ -86,7 +87,8 @@ impl ScanPage {
             .filter_map(ScannedReplica::listing)
             .filter(|listing| states.cover(listing, next))
             .collect();
-        let page = RegisterPage::new(states, &listings, next, self.request.form(), cx.now.wall_ms);
+        let page =
+            RegisterPage::new(states, &listings, next, next_start, self.request.form(), cx.now.wall_ms);
         self.phase = ScanPhase::Confirming { anchor, late_at: cx.now.tick.plus_us(self.late_after_us), page };
         let place = cx.view.place(self.keyspace_info.id, &self.plan);
         let request = RegisterRequest { place, key, action: RegisterAction::Confirm { owner } };

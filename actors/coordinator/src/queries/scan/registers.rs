@@ -36,15 +36,17 @@ pub(super) struct RegisterPage {
 }
 
 impl RegisterPage {
-    /// Sorts the keys before `next` into decided and undecided ones. `listings` must be those of a quorum.
+    /// Sorts the keys before `next` into decided and undecided ones. `listings` must be those of a quorum,
+    /// which has no key between `next` and `next_start`.
     pub fn new(
         states: &mut States,
         listings: &[&ReplicaListing],
         next: Option<&Boundary>,
+        next_start: Option<Boundary>,
         form: ScanForm,
         now_ms: u64,
     ) -> RegisterPage {
-        let mut page = RegisterPage { form, entries: Vec::new(), reads: Vec::new(), next: next.cloned() };
+        let mut page = RegisterPage { form, entries: Vec::new(), reads: Vec::new(), next: next_start };
         let mut paged_bytes = 0;
         let mut previous = None;
         for (position, key, state) in states.unanimous(listings, next) {

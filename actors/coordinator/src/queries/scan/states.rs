@@ -4,7 +4,7 @@ use super::form::ScanForm;
 use alloc::vec::Vec;
 use anser_model::state::BadState;
 use anser_model::{Key, KeyState};
-use anser_proto::queries::range::{Boundary, PageOrder, RangeEntry, RangeListing};
+use anser_proto::queries::range::{Boundary, ListingWithResume, PageOrder, RangeEntry, RangeListing};
 use anser_proto::queries::scan::{KeyFingerprint, KeyListing, ListedKey, ScannedKey};
 use anser_proto::queries::snapshot::PinnedKey;
 use anser_proto::replicate::FINGERPRINTS_MAX;
@@ -17,6 +17,8 @@ pub(super) struct ReplicaListing {
     fingerprints: Vec<(KeyFingerprint, Bytes)>,
     /// The end of the listing; `None` if it reached the end of the requested range.
     pub next: Option<Boundary>,
+    /// The replica has only dead keys up to here; `None` if it has no others in the requested range.
+    pub resume: Option<Boundary>,
     pub owner: u64,
 }
 
@@ -55,18 +57,33 @@ impl States {
         KeyListing { entries, next, owner }: KeyListing,
     ) -> Result<ReplicaListing, BadState> {
         let entries = entries.into_iter().map(|listed| (listed, Bytes::new()));
-        Ok(ReplicaListing { fingerprints: self.add(entries)?, next: next.map(Boundary::start_of), owner })
+        let next = next.map(Boundary::start_of);
+        // A page that ends only between positions skips nothing.
+        let resume = Some(Boundary::default());
+        Ok(ReplicaListing { fingerprints: self.add(entries)?, next, resume, owner })
     }
 
     /// Like [`States::add_keys`], in a grouped keyspace.
-    pub fn add_range(
+    pub fn add_range(&mut self, listing: RangeListing) -> Result<ReplicaListing, BadState> {
+        // A replica whose purge markers are compacted away has no dead keys to report. It must not keep the
+        // others from skipping theirs.
+        let resume = match listing.entries.first() {
+            Some(first) => Some(self.order.end_before(first.fingerprint.position, &first.key)),
+            None => listing.next.clone(),
+        };
+        self.add_with_resume(ListingWithResume { listing, resume })
+    }
+
+    /// Like [`States::add_range`], for a listing that starts with dead keys.
+    pub fn add_with_resume(
         &mut self,
-        RangeListing { entries, next, owner }: RangeListing,
+        ListingWithResume { listing, resume }: ListingWithResume,
     ) -> Result<ReplicaListing, BadState> {
+        let RangeListing { entries, next, owner } = listing;
         let listed = |RangeEntry { fingerprint, key, state }| {
             (ListedKey { fingerprint, state: state.map(|state| (key.clone(), state)) }, key.into())
         };
-        Ok(ReplicaListing { fingerprints: self.add(entries.into_iter().map(listed))?, next, owner })
+        Ok(ReplicaListing { fingerprints: self.add(entries.into_iter().map(listed))?, next, resume, owner })
     }
 
     fn add(

@@ -5,12 +5,26 @@ use anser_model::Key;
 use anser_model::group::{GroupRange, KeyGroup};
 use anser_proto::drivers::range::RangeQuery;
 use anser_proto::queries::range::{
-    KeyBounds, ListRange, RangeEntry, RangeListing, RangeOptions, RangeReply, RangeRequest,
+    KeyBounds, ListRange, ListingWithResume, RangeEntry, RangeListing, RangeOptions, RangeReply, RangeRequest,
 };
 use std::collections::{BTreeMap, VecDeque};
 
-/// A replica's states by the numbers of their keys.
-type Replica = BTreeMap<u64, KeyState>;
+struct Replica {
+    /// By the numbers of their keys.
+    states: BTreeMap<u64, KeyState>,
+    /// Whether it knows all its dead spans. Otherwise it reports no resume points, like an older release.
+    skips: bool,
+}
+
+impl Replica {
+    fn of(states: impl IntoIterator<Item = (u64, KeyState)>) -> Replica {
+        Replica { states: states.into_iter().collect(), skips: false }
+    }
+
+    fn skipping(states: impl IntoIterator<Item = (u64, KeyState)>) -> Replica {
+        Replica { skips: true, ..Replica::of(states) }
+    }
+}
 
 fn grouped() -> Rig {
     let mut record = record(3);
@@ -43,11 +57,15 @@ fn listing(ListRange { list, bounds }: &ListRange, replica: &Replica) -> Body {
     let position = list.keys.first;
     let order = KeyBounds::order(Some(bounds));
     let range = bounds.from.clone()..bounds.to.clone().unwrap();
-    let mut numbers: Vec<u64> =
-        replica.keys().copied().filter(|number| range.contains(numbered(*number).as_bytes())).collect();
+    let mut numbers: Vec<u64> = replica
+        .states
+        .keys()
+        .copied()
+        .filter(|number| range.contains(numbered(*number).as_bytes()))
+        .collect();
     numbers.sort_by(|a, b| order.compare(a, b));
     let entry = |number: &u64| {
-        let state = &replica[number];
+        let state = &replica.states[number];
         let fingerprint = KeyFingerprint { position, hash: state.digest() ^ number };
         let is_wanted = matches!(&list.states, WantedStates::Except(known) if !known.contains(&fingerprint));
         RangeEntry { fingerprint, key: numbered(*number), state: is_wanted.then(|| state.encode()) }
@@ -55,7 +73,13 @@ fn listing(ListRange { list, bounds }: &ListRange, replica: &Replica) -> Body {
     let entries: Vec<RangeEntry> = numbers.iter().take(bounds.listed_max as usize).map(entry).collect();
     let last = if entries.len() < numbers.len() { entries.last() } else { None };
     let next = last.and_then(|last| order.end_after(position, &last.key));
-    Body::Replicated(ReplicaReply::Listed(Box::new(RangeListing { entries, next, owner: 1 })))
+    let listing = RangeListing { entries, next, owner: 1 };
+    if !replica.skips || numbers.first().is_none_or(|first| replica.states[first].has_value()) {
+        return Body::Replicated(ReplicaReply::Listed(Box::new(listing)));
+    }
+    let live = numbers.iter().find(|number| replica.states[number].has_value());
+    let resume = live.map(|live| order.end_before(position, &numbered(*live)));
+    Body::Replicated(ReplicaReply::ListedWithResume(Box::new(ListingWithResume { listing, resume })))
 }
 
 /// Answers requests for listings until the page is complete.
@@ -83,8 +107,8 @@ fn pages(rig: &mut Rig, mut query: RangeQuery, replicas: [&Replica; 2]) -> Vec<V
 
 #[test]
 fn page_ends_before_a_key_whose_tombstone_may_be_unlisted() {
-    let current = Replica::from([(1, old()), (2, deleted()), (3, deleted()), (4, old())]);
-    let stale = Replica::from([(1, old()), (3, old()), (4, old())]);
+    let current = Replica::of([(1, old()), (2, deleted()), (3, deleted()), (4, old())]);
+    let stale = Replica::of([(1, old()), (3, old()), (4, old())]);
     assert_eq!(pages(&mut grouped(), query(false, 2), [&current, &stale]), [[numbered(1)], [numbered(4)]]);
 }
 
@@ -93,12 +117,14 @@ fn every_pair_of_replicas_of_three_keys_yields_their_merge() {
     let states = [None, Some(old()), Some(deleted())];
     let replica = |digits: usize| -> Replica {
         let state_of = |number: u32| states[digits / 3_usize.pow(number) % 3].clone();
-        (0..3).filter_map(|number| Some((u64::from(number), state_of(number)?))).collect()
+        let states = (0..3).filter_map(|number| Some((u64::from(number), state_of(number)?)));
+        Replica { skips: digits >= 27, ..Replica::of(states) }
     };
     let mut rig = grouped();
-    for pair in 0..27 * 27 {
-        let replicas = [&replica(pair / 27), &replica(pair % 27)];
-        let holds = |number, state| replicas.iter().any(|replica| replica.get(&number) == Some(&state));
+    for pair in 0..54 * 54 {
+        let replicas = [&replica(pair / 54), &replica(pair % 54)];
+        let holds =
+            |number, state| replicas.iter().any(|replica| replica.states.get(&number) == Some(&state));
         let live = (0..3).filter(|number| holds(*number, old()) && !holds(*number, deleted()));
         let mut expected: Vec<Key> = live.map(numbered).collect();
         for is_reverse in [false, true] {
@@ -113,11 +139,20 @@ fn every_pair_of_replicas_of_three_keys_yields_their_merge() {
 
 #[test]
 fn reverse_query_passes_thousands_of_deleted_keys_in_few_pages() {
-    let replica: Replica =
-        (0..5100).map(|number| (number, if number < 100 { old() } else { deleted() })).collect();
+    let replica = Replica::of((0..5100).map(|number| (number, if number < 100 { old() } else { deleted() })));
     let mut pages = pages(&mut grouped(), query(true, 10), [&replica; 2]);
     assert_eq!(pages.pop().unwrap(), (90..100).rev().map(numbered).collect::<Vec<_>>());
     assert_eq!(pages, vec![Vec::<Key>::new(); 10]);
+}
+
+#[test]
+fn query_skips_dead_keys_also_if_one_replica_no_longer_has_them() {
+    let queue =
+        Replica::skipping((0..5001).map(|number| (number, if number < 5000 { deleted() } else { old() })));
+    let compacted = Replica::of([(5000, old())]);
+    for other in [&queue, &compacted] {
+        assert_eq!(pages(&mut grouped(), query(false, 1), [&queue, other]), [vec![], vec![numbered(5000)]]);
+    }
 }
 
 #[test]
@@ -127,13 +162,13 @@ fn move_or_tombstone_gc_between_two_listings_restarts_the_page_at_its_cursor() {
         let mut request = query(false, 5).request().unwrap();
         request.keys.skip_through(b"0001", false);
         let sent = ask(&mut rig, request);
-        let stale = Replica::from([(1, old()), (2, old()), (3, old())]);
+        let stale = Replica::of([(1, old()), (2, old()), (3, old())]);
         assert_eq!(rig.answer(&sent[0], listing(range_request(&sent[0]).unwrap(), &stale)), []);
         let again = match is_move {
             true => rig.change_epoch(),
             false => rig.refuse(&sent[1], Refusal::StaleGcGeneration(GcGeneration(1))),
         };
-        let collected = Replica::from([(1, old()), (3, old())]);
+        let collected = Replica::of([(1, old()), (3, old())]);
         let page = serve(&mut rig, again, [&collected; 2]);
         assert_eq!(page.entries.into_iter().map(|entry| entry.key).collect::<Vec<_>>(), [numbered(3)]);
     }

@@ -1,6 +1,8 @@
-//! A listing without values keeps the type of a register's collection, and omits its elements.
+//! A listing without values keeps the type of a register's collection, and omits its elements. A range query
+//! skips no register.
 
 use super::*;
+use crate::shard::queries::dead_spans::skippable_from_ms;
 use crate::tests::listings::{all_of, list};
 use anser_model::types::operation::{Kind, SetCommand};
 
@@ -20,4 +22,12 @@ fn a_collection_is_listed_with_its_type_and_the_same_fingerprint() {
     let (_, brief) = brief.state.unwrap();
     let kind = KeyState::decode(&brief).unwrap().into_register().entry().map(|entry| entry.value.kind());
     assert!(kind == Some(Kind::Set) && brief.len() < 200, "{kind:?} in {} bytes", brief.len());
+}
+
+#[test]
+fn deleted_register_is_never_skipped() {
+    let delete = Command::Delete { condition: anser_model::types::operation::Condition::None };
+    let state = KeyState::from(proposal(ballot(5), request(1, delete)));
+    assert!(!state.has_value());
+    assert_eq!(skippable_from_ms(&state), None);
 }

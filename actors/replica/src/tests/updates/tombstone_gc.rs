@@ -172,3 +172,13 @@ fn batch_shrinks_the_state_that_it_has_learned() {
     bench.sync();
     assert_eq!(*read_state(&bench.read("k", ReadMode::Full).1), expiry::stub().encode());
 }
+
+#[test]
+fn dead_state_with_cells_is_never_skipped_by_a_range() {
+    let set = updated_elsewhere(KeyState::default(), &[add(&["a"])]);
+    for command in [expire_in(1), remove(&["a"])] {
+        let dead = updated_elsewhere(set.clone(), &[command]);
+        assert!(dead.dead_from_ms().is_some());
+        assert_eq!(crate::shard::queries::dead_spans::skippable_from_ms(&dead), None);
+    }
+}
