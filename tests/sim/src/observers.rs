@@ -128,10 +128,7 @@ impl Observers {
         {
             view.recorder.sometimes(Situation::ReadWhenFull);
         }
-        if let Body::Replicated(ReplicaReply::Listed(listing)) = &envelope.body {
-            let result = pages_are_bounded::check_listing(listing, view.nodes[n].bounds.replica.page_bytes);
-            view.recorder.verify(Invariant::PagesAreBounded, result);
-        }
+        observe_listing(view, n, envelope);
         observe_stale_replica(view, n, envelope);
         if actor == MEMBERSHIP && envelope.to.role == Role::Membership {
             self.gossip.observe(view, n, envelope);
@@ -184,6 +181,21 @@ fn cover_repair(view: &mut View<'_>, keyspace: KeyspaceId, key: &Key) {
             .is_some_and(|operation| operation.write.is_some() && operation.intent.slot == slot)
     };
     view.recorder.sometimes_if(Situation::RepairRacesWrite, view.clients.iter().any(writes));
+}
+
+/// Checks a message if it is a replica's listing with key bounds.
+fn observe_listing(view: &mut View<'_>, n: usize, envelope: &Envelope) {
+    let listing = match &envelope.body {
+        Body::Replicated(ReplicaReply::Listed(listing)) => listing.as_ref(),
+        Body::Replicated(ReplicaReply::ListedWithResume(reply)) => {
+            let is_skipped_to_end = reply.listing.next.is_some() && reply.resume.is_none();
+            view.recorder.sometimes_if(Situation::DeadSpanReported, is_skipped_to_end);
+            &reply.listing
+        }
+        _ => return,
+    };
+    let result = pages_are_bounded::check_listing(listing, view.nodes[n].bounds.replica.page_bytes);
+    view.recorder.verify(Invariant::PagesAreBounded, result);
 }
 
 /// Checks a message if it comes from a replica in a stale directory.

@@ -62,6 +62,8 @@ pub struct Profile {
     /// Whether the cluster has grouped keyspaces, which additional clients query and watch. With
     /// `has_registers`, they are the linearizable ones.
     pub(crate) has_groups: bool,
+    /// Whether the first key that a query finds in a group is then deleted, as by the consumer of a queue.
+    pub(crate) has_group_consumer: bool,
     /// Whether the clients of linearizable keyspaces work on paged collections instead of strings.
     pub(crate) has_collections: bool,
     /// Whether those collections are streams, on which the calls work too, instead of on the ledgers.

@@ -138,6 +138,7 @@ fn quiet_profile(options: &ClusterOptions) -> Profile {
         has_lone_sets: false,
         has_sketches: false,
         has_groups: false,
+        has_group_consumer: false,
         has_collections: false,
         has_streams: false,
         has_queues: false,

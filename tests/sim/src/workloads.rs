@@ -309,6 +309,7 @@ impl Workloads {
             Workload::Feeds => feeds::end(env, result),
             Workload::Watches | Workload::ParkedWait => watches::end(env, result),
         };
+        self.ranges.consume_head(cluster);
         if let Some(plan) = copy {
             let at = cluster.now();
             let client = cluster.client(c);

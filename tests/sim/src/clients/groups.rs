@@ -22,6 +22,14 @@ pub(crate) struct KeyRange {
 }
 
 impl KeyRange {
+    /// All keys of the large group.
+    pub fn whole(oracle: &Oracle, keyspace: KeyspaceId) -> KeyRange {
+        let [name, _] = colliding_groups(keyspace);
+        let keys = GroupRange::whole(KeyGroup::named(name.as_bytes()).expect("a valid name"));
+        let slots = RESTS.iter().filter_map(|rest| oracle.find_slot(keyspace, &grouped_key(name, rest)));
+        KeyRange { keys, slots: slots.collect() }
+    }
+
     /// Draws a group, and possibly a start, an end and a prefix.
     pub fn draw(oracle: &Oracle, keyspace: KeyspaceId, rng: &mut SimRng) -> KeyRange {
         let [large, small] = colliding_groups(keyspace);

@@ -18,7 +18,9 @@ fn since(body: &Body) -> Version {
             Version::SEVEN
         }
         Body::Replicated(
-            ReplicaReply::Register(RegisterReply::VotedWithoutRoom { .. }) | ReplicaReply::Hidden,
+            ReplicaReply::Register(RegisterReply::VotedWithoutRoom { .. })
+            | ReplicaReply::Hidden
+            | ReplicaReply::ListedWithResume(_),
         ) => Version::SEVEN,
         Body::Synced(SyncReply::UsageReport(_) | SyncReply::UsageSummary(_)) => Version::SEVEN,
         _ => Version::OLDEST,

@@ -1,6 +1,7 @@
 //! The profiles that `--profile` accepts.
 
 mod feeds;
+mod group_queues;
 mod queues;
 mod streams;
 mod types;
@@ -33,6 +34,7 @@ const FAULTS: Profile = Profile {
     has_lone_sets: false,
     has_sketches: false,
     has_groups: false,
+    has_group_consumer: false,
     has_collections: false,
     has_streams: false,
     has_queues: false,
@@ -232,7 +234,7 @@ const SITE_FAILOVER: Profile = Profile {
 };
 
 /// All fault profiles.
-pub const PROFILES: [Profile; 74] = [
+pub const PROFILES: [Profile; 76] = [
     Profile { name: "calm", faults_ms: 5_000, loss: 0, late: 1_000, faults: &[], ..FAULTS },
     FAULTS,
     Profile { name: "disks", faults: mixes::DISKS, ..FAULTS },
@@ -375,6 +377,8 @@ pub const PROFILES: [Profile; 74] = [
     SKETCHES,
     GROUPS,
     Profile { name: "groups_linearizable", has_registers: true, faults: mixes::GROUPED_REGISTERS, ..GROUPS },
+    group_queues::AVAILABLE,
+    group_queues::LINEARIZABLE,
     TRANSACTIONS,
     // Rounds take a good part of a lease, and the nodes are upgraded meanwhile.
     Profile {

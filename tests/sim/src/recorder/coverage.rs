@@ -401,6 +401,8 @@ names! {
         RangeReversed = "a reverse query returned several keys",
         RangeLimited = "a query ended at its limit",
         EmptyPagePassed = "a query continued after an empty page",
+        DeadSpanReported = "a dead span reached from a listing to the end of its range",
+        QueueHeadConsumed = "the first key of a group was deleted after a query had found it",
         RangeSpannedMove = "a group changed its replicas during a query",
         TicketChanged = "a notice fired a ticket",
         TicketExpired = "a ticket expired",

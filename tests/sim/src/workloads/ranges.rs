@@ -1,14 +1,18 @@
 //! A client that runs one random range query after another with the SDK's [`RangeQuery`]. It repeats a page
 //! until it succeeds.
+//!
+//! Some queries read the head of a queue: the first key of a whole group, which a consumer may then delete.
 
 use super::env::Env;
 use super::pages;
-use crate::clients::{DeliveryPlan, KeyRange, Workload};
+use crate::clients::{ContextKind, DeliveryPlan, Intent, KeyRange, OpKind, RegisterIntent, Workload, owner};
+use crate::cluster::Cluster;
 use crate::invariants::pages_are_bounded;
 use crate::invariants::ranges_are_complete::{self, Cursor};
 use crate::invariants::scans_are_complete::Requested;
 use crate::kernel::MS;
 use crate::recorder::{Invariant, Situation};
+use anser_model::types::operation::{Command, Condition};
 use anser_model::{Level, RingVersion};
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::drivers::range::RangeQuery;
@@ -18,11 +22,15 @@ use anser_proto::queries::range::{RangeOptions, RangeReply, RangeRequest};
 /// Mean time between two pages during the faults, and after them.
 const THINK_US: u64 = 8 * MS;
 const HEALED_THINK_US: u64 = 50 * MS;
+/// The timeout of a consumer's delete.
+const DELETE_TIMEOUT_US: u64 = 500 * MS;
 
 /// The state of the querying client.
 #[derive(Debug, Default)]
 pub(crate) struct Ranges {
     current: Option<Query>,
+    /// The slot that the last page has found at the head of a queue.
+    head: Option<usize>,
 }
 
 /// A query in progress.
@@ -31,6 +39,7 @@ struct Query {
     machine: RangeQuery,
     cursor: Cursor,
     limit: u64,
+    reads_head: bool,
     pages: usize,
     /// When the next page was first requested.
     requested_at: u64,
@@ -54,10 +63,44 @@ impl Ranges {
     /// Ends the request for a page, and returns the pause before the next one.
     pub(super) fn end(&mut self, env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
         if let Some(page) = result.ok().and_then(Outcome::into_page) {
-            self.current.as_mut().expect("a query in flight").page_done(env, &page);
+            let query = self.current.as_mut().expect("a query in flight");
+            query.page_done(env, &page);
+            if let (true, Some(slot), Some(entry)) = (query.reads_head, query.slot, page.entries.first()) {
+                self.head = env.oracle.find_slot(env.oracle.slots[slot].keyspace, &entry.key);
+            }
             self.current.take_if(|query| query.machine.request().is_none());
         }
         env.client.rng.wait(if env.is_healed { HEALED_THINK_US } else { THINK_US })
+    }
+
+    /// Has a writing client delete the head that the last page has found, unless it is busy with another.
+    pub(super) fn consume_head(&mut self, cluster: &mut Cluster) {
+        let Some(slot) = self.head.take() else { return };
+        if !cluster.profile.has_group_consumer || cluster.is_healed {
+            return;
+        }
+        let clients = cluster.clients.len();
+        let is_register = cluster.oracle.slots[slot].is_register;
+        // Only its owner may write an owned key, and the first client has no registers.
+        let writer = owner(slot, clients).filter(|_| !is_register).unwrap_or(clients - 1);
+        let client = &mut cluster.clients[writer];
+        match &mut client.registers {
+            Some(registers) if registers.script.is_empty() => {
+                let delete = Command::Delete { condition: Condition::None };
+                registers.script.push_back(RegisterIntent::new(slot, delete, DELETE_TIMEOUT_US));
+            }
+            None if client.script.is_empty() && !is_register => client.script.push_back(Intent {
+                slot,
+                kind: OpKind::Delete(ContextKind::Blind),
+                level: None,
+                timeout_us: DELETE_TIMEOUT_US,
+                must_succeed: false,
+                single_attempt: false,
+                drop_first_ack: false,
+            }),
+            Some(_) | None => return,
+        }
+        cluster.recorder.sometimes(Situation::QueueHeadConsumed);
     }
 }
 
@@ -66,19 +109,28 @@ impl Query {
         let rng = &mut env.client.rng;
         let grouped = &env.oracle.slots[env.oracle.grouped_slots()];
         let known = &grouped[rng.index(grouped.len())];
-        let KeyRange { keys, slots } = KeyRange::draw(env.oracle, known.keyspace, rng);
+        let reads_head = rng.below(4) < if env.profile.has_group_consumer { 3 } else { 1 };
+        let KeyRange { keys, slots } = match reads_head {
+            true => KeyRange::whole(env.oracle, known.keyspace),
+            false => KeyRange::draw(env.oracle, known.keyspace, rng),
+        };
         let options = RangeOptions {
             is_reverse: rng.below(2) == 0,
             has_values: true,
             is_typed: false,
             level: (rng.below(8) == 0).then_some(Level::Count(1)),
         };
-        let limit = if rng.below(3) == 0 { u64::MAX } else { rng.between(1, 5) };
+        let limit = match rng.below(3) {
+            _ if reads_head => 1,
+            0 => u64::MAX,
+            _ => rng.between(1, 5),
+        };
         Query {
             machine: RangeQuery::new(known.keyspace_name.clone(), keys, options, limit),
             slot: slots.first().copied(),
             cursor: Cursor::new(slots, options.is_reverse),
             limit,
+            reads_head,
             pages: 0,
             requested_at: env.recorder.now(),
             ring_version: env.oracle.newest.ring_version,
