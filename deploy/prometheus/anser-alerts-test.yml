@@ -303,6 +303,21 @@ tests:
               what_to_do: "More is written than the link carries. Anti-entropy delivers the dropped writes once it has room. Add bandwidth, or replicate fewer keyspaces there. See deploy/docs/data-centres.md, \"Slow links\"."
       - {eval_time: 27m, alertname: AnserBacklogDropped}
 
+  - name: a Redis client that is refused at the connection limit alerts for a while
+    interval: 1m
+    input_series:
+      - {series: 'anser_redis_connections_rejected_total{job="anser", instance="n1"}', values: '0x5 3x30'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: AnserRedisConnectionLimit}
+      - eval_time: 8m
+        alertname: AnserRedisConnectionLimit
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: anser, instance: n1}
+            exp_annotations:
+              summary: "n1 has refused Redis clients at its limit, `[redis] max_connections`"
+              what_to_do: "At the limit, the node refuses all new Redis clients. `CLIENT LIST` on an open connection shows the addresses of the others. Restart a client that leaks connections, or raise the limit."
+      - {eval_time: 30m, alertname: AnserRedisConnectionLimit}
+
   - name: a refused command and a nearly full collection alert, and a probe does not
     interval: 1m
     input_series:
