@@ -1,7 +1,7 @@
 //! Restricts writes, and flushes early, when disk space is low.
 //!
 //! Invariant (I-421): moves leave compaction its share of the reserve. If other data has taken that share,
-//! they add a bounded size, until the disk has regained it.
+//! they add a bounded size, until the disk has regained it. So does a large move that has waited in vain.
 //!
 //! Invariant (I-424): moves that leave no data behind never stand still for good, while compaction can run
 //! and each fits the loan.
@@ -65,12 +65,16 @@ pub(crate) struct ShardSpace {
     borrowed_bytes: u64,
     /// The writable space before that gain.
     peak_bytes: u64,
-    /// Whether compaction had its share then.
+    /// Whether compaction had its share then, and no large move has taken it.
     had_share: bool,
     /// The net growth of registers since compaction last had its share.
     held_bytes: u64,
     /// The first measurement since the last large growth, or the last loan.
     still_since: Option<Tick>,
+    /// The first measurement of this shortage since a register last grew by more than the small loan.
+    no_large_move_since: Option<Tick>,
+    /// Whether compaction has had its time since then. A move that still does not fit never will.
+    are_large_moves_idle: bool,
     /// The number of shards that share the loan.
     shards: u64,
     /// Whether votes report a shortage, and proposers say when they need the reserve.
@@ -90,6 +94,8 @@ impl ShardSpace {
         had_share: true,
         held_bytes: 0,
         still_since: None,
+        no_large_move_since: None,
+        are_large_moves_idle: false,
         shards: 1,
         is_reported: false,
     };
@@ -117,6 +123,11 @@ impl ShardSpace {
         if space.level == SpaceLevel::Enough || space.free_bytes >= COMPACTION_BYTES_MIN {
             self.held_bytes = 0;
         }
+        if space.level == SpaceLevel::Enough {
+            self.no_large_move_since = None;
+        }
+        self.are_large_moves_idle =
+            self.no_large_move_since.get_or_insert(now.tick).plus_ms(RECOVERY_MS) <= now.tick;
         self.unmeasured_bytes = 0;
         self.shards = shards.max(1).into();
         self.level = space.level;
@@ -158,14 +169,21 @@ impl ShardSpace {
 
     /// The size by which a register may grow now, while space is low.
     pub fn movable_bytes(&self) -> u64 {
-        let spare_bytes = self.free_bytes.saturating_sub(COMPACTION_BYTES_MIN) / SPACE_PARTS;
-        spare_bytes.saturating_sub(self.unmeasured_bytes).max(self.loan_left_bytes())
+        // Small moves must not get the full loan in many steps, so they first have to fit the small one.
+        let is_loan_full =
+            !self.had_share || (self.are_large_moves_idle && self.loan_left_bytes(SMALL_LOAN_BYTES) > 0);
+        let loan_bytes_max = if is_loan_full { LOAN_BYTES_MAX } else { SMALL_LOAN_BYTES };
+        self.spare_bytes().saturating_sub(self.unmeasured_bytes).max(self.loan_left_bytes(loan_bytes_max))
+    }
+
+    /// The room for moves that leaves compaction its share.
+    fn spare_bytes(&self) -> u64 {
+        self.free_bytes.saturating_sub(COMPACTION_BYTES_MIN) / SPACE_PARTS
     }
 
     /// The loan ends once the disk has lost that much space, and the shard's registers have gained their
     /// part of it. The first alone can be due to other files, and the second can be compacted already.
-    fn loan_left_bytes(&self) -> u64 {
-        let loan_bytes_max = if self.had_share { SMALL_LOAN_BYTES } else { LOAN_BYTES_MAX };
+    fn loan_left_bytes(&self, loan_bytes_max: u64) -> u64 {
         let loan_bytes = (self.peak_bytes / SPACE_PARTS).clamp(LOAN_BYTES_MIN, loan_bytes_max);
         let lost_bytes = self.peak_bytes.saturating_sub(self.writable_bytes) + self.unmeasured_bytes;
         let by_space = loan_bytes.saturating_sub(lost_bytes);
@@ -186,6 +204,14 @@ impl ShardSpace {
         // Small growth may continue while large moves wait.
         if is_large {
             self.still_since = None;
+        }
+        if bytes > SMALL_LOAN_BYTES {
+            // The further steps of this move need the full loan too.
+            if self.are_large_moves_idle && bytes > self.spare_bytes() {
+                self.had_share = false;
+            }
+            self.no_large_move_since = None;
+            self.are_large_moves_idle = false;
         }
     }
 

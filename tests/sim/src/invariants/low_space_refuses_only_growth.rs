@@ -7,7 +7,7 @@
 //! pushes fail without effect, and pops and moves succeed.
 //!
 //! I-421: moves leave compaction its share of the reserve. If other data has taken that share, they add a
-//! bounded size. Also checked by
+//! bounded size. So does a large move for which compaction has made no room. Also checked by
 //! `growth_stops_before_the_share_of_compaction_and_resumes_once_space_is_free`,
 //! `loan_ends_once_data_has_grown_and_the_disk_has_lost_space` and `loan_counts_the_copies_of_large_jobs`.
 

@@ -168,6 +168,30 @@ fn standstill_renews_the_loan_unless_results_have_used_it_or_compaction_cannot_r
 }
 
 #[test]
+fn large_move_gets_the_full_loan_once_compaction_has_had_its_time() {
+    let mut bench = low(66 * MIB);
+    bench.pass_ms(29_000);
+    bench.measure(66 * MIB, 66 * MIB);
+    assert!(!bench.grows_to(1, 3 * MIB));
+    bench.pass_ms(1_000);
+    bench.measure(66 * MIB, 66 * MIB);
+    assert!(bench.grows_to(2, 3 * MIB));
+    assert!(bench.grows_to(3, 6 * MIB), "the move has a further step");
+    bench.space_refusal(accept(&proposal(ballot(4), delete(4))));
+    bench.measure(66 * MIB, 66 * MIB);
+    assert!(!bench.grows_to(5, 3 * MIB), "the next move waits for compaction again");
+}
+
+#[test]
+fn small_moves_never_get_the_full_loan_while_compaction_has_its_share() {
+    let mut bench = low(64 * MIB);
+    bench.pass_ms(30_000);
+    bench.measure(64 * MIB, 64 * MIB);
+    let steps = (1..=20).take_while(|step| bench.grows_to(*step, *step as usize * MIB / 2)).count();
+    assert!((1..=2).contains(&steps), "{steps}");
+}
+
+#[test]
 fn finished_small_jobs_repay_the_loan() {
     let mut bench = low(0);
     for seq in 1..40 {
