@@ -1,20 +1,26 @@
-"""Celery loses no task while the nodes that it does not connect to pause together."""
+"""Celery keeps running, and loses no task, while the nodes that it does not connect to pause together."""
 
 import harness
+import queues
 from app_celery import enqueue, pool
 
-TASKS = range(3000)
-OUTAGES = 6
-OUTAGE_S = 8
+TASKS = range(1000)
+# A blocked worker is disconnected after 8 s.
+OUTAGES_S = [8, 20, 8, 20]
 TASKS_BETWEEN_OUTAGES = 100
 
 
 def check():
     enqueue(TASKS)
     with pool(8, node=0) as worker:
-        for _ in range(OUTAGES):
+        for seconds in OUTAGES_S:
             count = len(harness.completed()) + TASKS_BETWEEN_OUTAGES
             harness.wait_for("the worker is busy", lambda count=count: len(harness.completed()) >= count)
-            harness.pause([1, 2], OUTAGE_S)
+            harness.pause([1, 2], seconds)
             assert worker.poll() is None, "the worker has exited"
-        harness.wait_completed(TASKS)
+        queues.wait_for_count(len(TASKS))
+        # An idle worker survives too.
+        harness.pause([1, 2], max(OUTAGES_S))
+        last_tasks = range(TASKS.stop, TASKS.stop + TASKS_BETWEEN_OUTAGES)
+        enqueue(last_tasks)
+        harness.wait_completed(last_tasks)

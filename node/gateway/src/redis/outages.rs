@@ -1,11 +1,12 @@
-//! Repeats the writes that an outage has made fail, where an error would do more harm than a delay.
+//! Repeats the commands that an outage has made fail, where an error would do more harm than a delay.
 //!
-//! Invariant (I-425): a write outwaits an outage only within a raised `max_wait`, or if it follows a
-//! [removal](super::session::removals). It is repeated only after a failure without effect, and only while
-//! its client is connected.
+//! Invariant (I-425): a command outwaits an outage only within a raised `max_wait`, if it follows a
+//! [removal](super::session::removals), or if its client is a [worker](super::session::workers). It is
+//! repeated only after a failure without effect, and only while its client is connected.
 
 use super::session::Session;
 use super::session::removals::Sequel;
+use super::session::workers::WorkerScope;
 use crate::cause::Cause;
 use crate::config::WAIT_MAX_DEFAULT;
 use crate::store::{DELAY_WAIT_MAX, StoreError};
@@ -15,16 +16,19 @@ use tokio::time::{Instant, sleep};
 /// The pause before a further attempt.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// The waits of one write for the end of an outage.
+/// The waits of one command for the end of an outage.
 pub(super) struct OutageWait<'a> {
     session: &'a Session,
     /// Set once the write is known to follow a removal.
     ends_at: Option<Instant>,
+    worker_scope: WorkerScope,
+    /// Set once the command is known to be a worker's.
+    worker_ends_at: Option<Instant>,
 }
 
 impl<'a> OutageWait<'a> {
-    pub(super) fn new(session: &'a Session) -> OutageWait<'a> {
-        OutageWait { session, ends_at: None }
+    pub(super) fn new(session: &'a Session, worker_scope: WorkerScope) -> OutageWait<'a> {
+        OutageWait { session, ends_at: None, worker_scope, worker_ends_at: None }
     }
 
     /// Pauses after a write has failed for `cause`. `start_by` is its usual latest start. Returns the latest
@@ -47,12 +51,28 @@ impl<'a> OutageWait<'a> {
             }
             return Some(session.waits.start_by(Instant::now()));
         }
+        if let Some(start_by) = self.outwait_for_worker(cause).await {
+            return Some(start_by);
+        }
         // An operator who has raised `max_wait` prefers waiting to errors.
         let is_raised = session.store().config().wait_max > WAIT_MAX_DEFAULT;
         if !is_raised || !matches!(cause, Cause::TooFewReplicas | Cause::TimedOut) {
             return None;
         }
         self.pause(start_by).await.map(|()| start_by)
+    }
+
+    /// Like [`OutageWait::outwait`], for a caller that has the error. A worker learns of damage at once.
+    pub(super) async fn outwait_error(
+        &mut self,
+        error: &StoreError,
+        sequel: Sequel,
+        start_by: Instant,
+    ) -> Option<Instant> {
+        if error.is_damaged_key() {
+            self.worker_scope = WorkerScope::Nothing;
+        }
+        self.outwait(error.cause(), sequel, start_by).await
     }
 
     /// Replaces the failed `result` of a write with that of further attempts.
@@ -64,21 +84,40 @@ impl<'a> OutageWait<'a> {
         mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         while let Err(error) = &result
-            && let Some(start_by) = self.outwait(error.cause(), sequel, start_by).await
+            && let Some(start_by) = self.outwait_error(error, sequel, start_by).await
         {
             result = attempt(start_by).await;
         }
         result
     }
 
+    async fn outwait_for_worker(&mut self, cause: Cause) -> Option<Instant> {
+        let session = self.session;
+        if !self.is_outage(cause) || !session.waits_as_worker(self.worker_scope) {
+            return None;
+        }
+        let shared_end = session.record_worker_failure();
+        // Slow attempts could look like separate outages.
+        let ends_at = *self.worker_ends_at.get_or_insert(shared_end);
+        self.pause(ends_at).await?;
+        session.waits.restart();
+        Some(session.waits.start_by(Instant::now()))
+    }
+
+    fn is_outage(&self, cause: Cause) -> bool {
+        match cause {
+            Cause::TooFewReplicas | Cause::TimedOut | Cause::NotServing => true,
+            // Replicas that have just returned are busy. An overloaded node must still shed load.
+            Cause::Overloaded => !self.session.store().has_admission_queue(),
+            _ => false,
+        }
+    }
+
     fn end_after_removal(&mut self, cause: Cause, sequel: Sequel, start_by: Instant) -> Option<Instant> {
         let session = self.session;
         let may_end = match cause {
-            Cause::TooFewReplicas | Cause::TimedOut | Cause::NotServing => true,
-            // Replicas that have just returned are busy. An overloaded node must still shed load.
-            Cause::Overloaded => !session.store().has_admission_queue(),
             Cause::DiskFull => sequel == Sequel::DueJob && session.removals.holds_due_job.get(),
-            _ => false,
+            _ => self.is_outage(cause),
         };
         if !may_end {
             return None;
@@ -100,6 +139,24 @@ impl<'a> OutageWait<'a> {
         // After a stall of the process, the connection learns only later that its client has left.
         session.store().outwait_stall().await;
         session.is_known_connected().then_some(())
+    }
+}
+
+impl Session {
+    /// Like [`OutageWait::repeat`], for a read. It waits only if its client is a worker.
+    pub(crate) async fn repeat_read_for_worker<T>(
+        &self,
+        mut result: Result<T, StoreError>,
+        mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let mut wait = OutageWait::new(self, WorkerScope::Host);
+        while let Err(error) = &result
+            && !error.is_damaged_key()
+            && let Some(start_by) = wait.outwait_for_worker(error.cause()).await
+        {
+            result = attempt(start_by).await;
+        }
+        result
     }
 }
 

@@ -122,7 +122,15 @@ async fn take(
     attempt: impl AsyncFn(&Key, AttemptTiming<'_>) -> Result<Option<Frame>, StoreError>,
 ) -> Result<Option<Frame>, StoreError> {
     match time_limit(sources.blocking) {
-        Some(limit) => note_outage(session, take_within(session, sources, limit, arrival, attempt)).await,
+        Some(limit) => {
+            session.record_blocking_pop();
+            let is_move = matches!(sources.kind, PopKind::Move);
+            let taken = note_outage(session, take_within(session, sources, limit, arrival, attempt)).await?;
+            if !is_move && taken.as_ref().is_some_and(|frame| !frame.is_error()) {
+                session.record_popped_job();
+            }
+            Ok(taken)
+        }
         None => take_now(session, sources.keys, arrival, attempt).await,
     }
 }

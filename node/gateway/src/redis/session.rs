@@ -18,6 +18,7 @@ mod requests;
 pub(crate) mod sentinel;
 mod topics;
 mod waits;
+pub(crate) mod workers;
 
 pub(crate) use limits::SessionLimits;
 pub(crate) use requests::SentRequest;
@@ -39,7 +40,7 @@ use anser_script::Scripts;
 use clients::{ClientInfo, Clients};
 use key_locks::KeyLocks;
 use pubsub::PubSub;
-use removals::{RecentRemovals, SessionRemovals};
+use removals::SessionRemovals;
 use sentinel::{ClientOrigin, Sentinel};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -49,6 +50,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use waits::Waits;
+use workers::{SessionWorker, WorkerHosts};
 
 /// The state that the connections of all threads share. Clones share it.
 #[derive(Clone)]
@@ -61,7 +63,7 @@ pub(crate) struct SharedService {
     pubsub: Arc<PubSub>,
     sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
-    removals: Arc<RecentRemovals>,
+    workers: Arc<WorkerHosts>,
     refusals: Arc<Refusals>,
     fallbacks: Arc<FallbackLog>,
     warnings: Arc<LogLimiter<&'static str>>,
@@ -79,7 +81,7 @@ impl SharedService {
             pubsub: Arc::default(),
             sentinel: Arc::default(),
             key_counts: Arc::default(),
-            removals: Arc::new(RecentRemovals::new()),
+            workers: Arc::default(),
             refusals: Arc::default(),
             fallbacks: Arc::default(),
             warnings: Arc::default(),
@@ -100,7 +102,7 @@ impl SharedService {
             pubsub: self.pubsub,
             sentinel: self.sentinel,
             key_counts: self.key_counts,
-            removals: self.removals,
+            workers: self.workers,
             refusals: self.refusals,
             fallbacks: self.fallbacks,
             warnings: self.warnings,
@@ -121,7 +123,7 @@ pub(crate) struct RedisService {
     pub(crate) pubsub: Arc<PubSub>,
     pub(crate) sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
-    pub(crate) removals: Arc<RecentRemovals>,
+    workers: Arc<WorkerHosts>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) fallbacks: Arc<FallbackLog>,
     /// Keyed by the message.
@@ -184,6 +186,7 @@ pub(crate) struct Session {
     pub(crate) is_backlogged: Cell<bool>,
     pub(crate) waits: Waits,
     pub(crate) removals: SessionRemovals,
+    worker: SessionWorker,
     /// The number of writes that are running, or may have been applied.
     writes: Cell<u64>,
     /// The least number of replicas that synced a write since the last `WAIT` or `WAITAOF`.
@@ -234,6 +237,7 @@ impl Session {
             has_patient_block: Cell::new(false),
             is_backlogged: Cell::new(false),
             removals: SessionRemovals::default(),
+            worker: SessionWorker::default(),
             writes: Cell::new(0),
             durable: Cell::new(None),
             confirmed: Cell::new(1),

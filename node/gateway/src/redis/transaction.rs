@@ -25,6 +25,7 @@ mod combined;
 mod commit;
 mod executor;
 mod failure;
+mod job_record;
 mod lending;
 mod listing;
 mod pace;
@@ -96,6 +97,7 @@ pub(crate) async fn watch(session: &Session, keys: &[Key], start_by: Instant) ->
     let mut result = attempt(start_by).await;
     if result.is_err() {
         result = Box::pin(session.repeat_after_delay(keys, result, attempt)).await;
+        result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
     }
     match result {
         Ok(()) => Frame::OK,

@@ -107,6 +107,11 @@ impl StoreError {
         self.cause().report().class == ErrorClass::Unavailable
     }
 
+    /// Whether too few replicas can read the key. Only a repair or an operator ends that.
+    pub(crate) fn is_damaged_key(&self) -> bool {
+        matches!(self, StoreError::Denied(Failure::Declined(Objection::DamagedKey), _))
+    }
+
     /// Whether the error concerns the caller, so that another one could succeed.
     pub(crate) fn is_of_caller(&self) -> bool {
         matches!(self, StoreError::LoginExpired | StoreError::Revoked(_) | StoreError::NoGrant { .. })

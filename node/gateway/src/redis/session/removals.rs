@@ -1,35 +1,20 @@
-//! Remembers the clients that have just removed a job from a linearizable keyspace.
+//! Remembers that a connection has just removed a job from a linearizable keyspace.
 //!
-//! Such a client may hold the job's only copy, and store it with its next write. Celery records a job that it
-//! has popped, and Sidekiq's poller pushes a due one. Both drop the job if that write fails.
+//! Its client may hold the job's only copy, and store it with its next write. Sidekiq's poller pushes a due
+//! job in that way, and drops it if the push fails.
 //!
 //! Deliberately absent: a wait for any other write. A library that times out sends it again, so it could
 //! take effect twice.
 
 use super::Session;
 use crate::store::WriteKind;
-use anser_model::KeyspaceId;
 use anser_model::types::operation::{Command, Reply, SortedSetCommand};
 use std::cell::Cell;
-use std::hash::{BuildHasher, RandomState};
-use std::net::IpAddr;
-use std::sync::atomic::AtomicU64;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Clients that share a slot only wait for each other's removals too.
-const SLOTS: usize = 1024;
 /// A write follows a removal if it arrives within this time.
 const MEMORY: Duration = Duration::from_secs(2);
-
-/// The last removal by each client address in each keyspace, for all connections of the node.
-pub(crate) struct RecentRemovals {
-    started: Instant,
-    hasher: RandomState,
-    /// The milliseconds from `started` until which a write follows the removal.
-    slots: [AtomicU64; SLOTS],
-}
 
 /// The removals of one connection.
 #[derive(Default)]
@@ -53,18 +38,20 @@ impl Drop for JobWrite<'_> {
     }
 }
 
-/// How a write may store a job that its client has just removed.
+/// How a write may store a job that its connection has just removed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequel {
     Nothing,
-    /// It adds elements, and follows only the removals of its own connection.
+    /// It adds elements.
     Addition,
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
     DueJob,
-    /// It follows the removals of every connection from its address, since Celery pops on another. It may
-    /// replace data, so its client must be known to wait.
+    /// It may replace data, so its client must be known to wait.
     Block,
+    /// A block that records a job. It also follows the pops of a [worker](super::workers) on its host, since
+    /// Celery pops on another connection.
+    JobRecord,
 }
 
 /// What a script or a block has removed without storing anything.
@@ -74,21 +61,6 @@ pub(crate) enum Removal {
     Job,
     /// Only members of sorted sets.
     DueJob,
-}
-
-impl RecentRemovals {
-    pub(super) fn new() -> RecentRemovals {
-        let slots = std::array::from_fn(|_| AtomicU64::new(0));
-        RecentRemovals { started: Instant::now(), hasher: RandomState::new(), slots }
-    }
-
-    fn slot(&self, host: IpAddr, keyspace: KeyspaceId) -> Option<&AtomicU64> {
-        self.slots.get(self.hasher.hash_one((host, keyspace)) as usize % SLOTS)
-    }
-
-    fn ms_at(&self, time: Instant) -> u64 {
-        time.saturating_duration_since(self.started).as_millis() as u64
-    }
 }
 
 impl Removal {
@@ -108,7 +80,7 @@ impl Removal {
 
 impl Session {
     /// Records the success of a linearizable request with a command that [takes a job](takes_job).
-    pub(super) fn record_taking(&self, keyspace: KeyspaceId, replies: &[Reply]) {
+    pub(super) fn record_taking(&self, replies: &[Reply]) {
         let has_data = |reply: &Reply| match reply {
             Reply::Bytes(_) | Reply::Integer(1..) => true,
             Reply::Items(items) => !items.is_empty(),
@@ -116,36 +88,32 @@ impl Session {
             _ => false,
         };
         if replies.iter().any(has_data) {
-            self.remember_removal(keyspace);
+            self.remember_removal();
         }
     }
 
     /// Records the commit of a script or a block.
     pub(crate) fn record_removal(&self, removal: Removal) {
-        if removal != Removal::Nothing
-            && let Ok(keyspace) = self.keyspace()
-        {
-            self.remember_removal(keyspace.id);
+        if removal != Removal::Nothing {
+            self.remember_removal();
             self.removals.holds_due_job.set(removal == Removal::DueJob);
         }
     }
 
-    fn remember_removal(&self, keyspace: KeyspaceId) {
-        let until = Instant::now() + MEMORY;
-        self.removals.until.set(Some(until));
-        let recent = &self.service.removals;
-        if let Some(slot) = recent.slot(self.client.address.ip(), keyspace) {
-            slot.fetch_max(recent.ms_at(until), Relaxed);
-        }
+    fn remember_removal(&self) {
+        self.removals.until.set(Some(Instant::now() + MEMORY));
+    }
+
+    /// Whether a write whose usual latest start is `start_by` has arrived soon after a removal.
+    fn is_soon_after_removal(&self, start_by: Instant) -> bool {
+        self.removals.until.get().is_some_and(|until| start_by < until + self.store().config().wait_max)
     }
 
     /// Classifies the commands of a plain request, whose usual latest start is `start_by`.
     pub(crate) fn sequel_of(&self, commands: &[Command], start_by: Instant) -> Sequel {
         let writes = || commands.iter().filter(|command| !command.is_read());
         // A write that waits has postponed the `start_by` of the others in its pipeline.
-        let is_soon = |until| start_by < until + self.store().config().wait_max;
-        let follows =
-            self.removals.waiting_writes.get() > 0 || self.removals.until.get().is_some_and(is_soon);
+        let follows = self.removals.waiting_writes.get() > 0 || self.is_soon_after_removal(start_by);
         if !follows || writes().next().is_none() || !self.is_linearizable() {
             return Sequel::Nothing;
         }
@@ -180,16 +148,13 @@ impl Session {
 
     /// Whether a write whose usual latest start is `start_by` has followed a removal by its client.
     pub(crate) fn follows_removal(&self, sequel: Sequel, start_by: Instant) -> bool {
-        let wait_max = self.store().config().wait_max;
         match sequel {
             Sequel::Nothing => false,
             Sequel::Addition | Sequel::DueJob => true,
-            Sequel::Block => {
-                let Ok(keyspace) = self.keyspace() else { return false };
-                let recent = &self.service.removals;
-                let arrival_ms = recent.ms_at(start_by).saturating_sub(wait_max.as_millis() as u64);
-                let slot = recent.slot(self.client.address.ip(), keyspace.id);
-                self.is_known_waiting() && slot.is_some_and(|slot| arrival_ms < slot.load(Relaxed))
+            Sequel::Block => self.is_known_waiting() && self.is_soon_after_removal(start_by),
+            Sequel::JobRecord => {
+                self.is_known_waiting()
+                    && (self.is_soon_after_removal(start_by) || self.follows_pop_of_host(start_by))
             }
         }
     }

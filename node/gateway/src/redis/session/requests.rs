@@ -1,6 +1,7 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
 use super::removals::{Sequel, is_push, takes_job};
+use super::workers::{WorkerScope, is_safe_to_resend};
 use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
@@ -64,7 +65,7 @@ impl Session {
         let AllowedRequest { caller, keyspace, .. } = &request;
         let has_client = || !self.parted.is_cancelled();
         let presence = || self.presence();
-        let persistence = self.complete(persistence, &request, &has_client, &presence);
+        let persistence = self.complete(persistence, &request, &commands, &has_client, &presence);
         let result =
             self.store().execute_persistently(caller, keyspace, key, commands, start_by, persistence).await;
         self.record_result(&request, result, Instant::now())
@@ -129,7 +130,7 @@ impl Session {
             Some(is_awaited) => Persistence::patient(request.start_by, is_awaited),
             None => Persistence::after(request.start_by),
         };
-        let persistence = self.complete(persistence, &request, &has_client, &presence);
+        let persistence = self.complete(persistence, &request, commands, &has_client, &presence);
         let result = self.store().resume(request.of(key, commands), first, failure, persistence).await;
         self.record_result(&request, result, Instant::now())
     }
@@ -139,13 +140,20 @@ impl Session {
         &self,
         persistence: Persistence<'a>,
         request: &AllowedRequest,
+        commands: &[Command],
         has_client: &'a dyn Fn() -> bool,
         presence: &'a dyn Fn() -> ClientPresence,
     ) -> Persistence<'a> {
+        // A write in doubt may well have been applied, so only one that is safe to send again waits.
+        let is_of_worker = request.is_write
+            && request.keyspace.is_linearizable
+            && commands.iter().all(is_safe_to_resend)
+            && self.waits_as_worker(WorkerScope::Host);
         Persistence {
             has_client: persistence.has_client.or(Some(has_client)),
             presence: Some(presence),
             is_patient: persistence.is_patient
+                || is_of_worker
                 || (request.sequel != Sequel::Nothing && self.is_known_connected()),
             is_move: request.sequel == Sequel::DueJob,
             ..persistence
@@ -218,7 +226,7 @@ impl Session {
                     }
                 }
                 if request.takes_job {
-                    self.record_taking(request.keyspace.id, &executed.replies);
+                    self.record_taking(&executed.replies);
                 }
                 if request.pushes_due_job {
                     self.record_queued_job();

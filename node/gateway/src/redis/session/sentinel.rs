@@ -44,6 +44,13 @@ impl Sentinel {
         self.is_failing.store(true, SeqCst);
     }
 
+    /// Lets a connection that has just been opened count as referred.
+    #[cfg(test)]
+    pub(crate) fn refer_backdated(&self, visitor: Visitor) {
+        self.is_used.store(true, SeqCst);
+        lock(&self.referrals).add(visitor, Instant::now() - std::time::Duration::from_secs(1));
+    }
+
     /// Notes that a client is being sent to this gateway, whose node was just found ready.
     pub(super) fn expect(&self, visitor: Visitor) {
         self.is_used.store(true, SeqCst);
@@ -124,6 +131,11 @@ impl Session {
         self.service.sentinel.is_failing.load(SeqCst)
             && self.origin.get().must_move(is_blocking || self.client.is_subscribed())
             && (is_blocking || !self.may_hold_job())
+    }
+
+    /// Whether an error would send the client to Sentinel for another master.
+    pub(super) fn would_move_after_error(&self) -> bool {
+        self.service.sentinel.is_failing.load(SeqCst) && self.origin.get().must_move(true)
     }
 
     /// `ROLE`, with which libraries check the master that a Sentinel has named.

@@ -14,6 +14,7 @@ use super::{combined, request, revision};
 use crate::redis::outages::OutageWait;
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::removals::Sequel;
+use crate::redis::session::workers::WorkerScope;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{StoreError, WriteKind};
 use anser_evaluator::KeyStep;
@@ -113,8 +114,10 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     if result.is_err() {
         result = Box::pin(session.repeat_after_stall(result, attempt)).await;
         if may_write {
-            result =
-                Box::pin(OutageWait::new(session).repeat(Sequel::Nothing, start_by, result, attempt)).await;
+            let wait = OutageWait::new(session, WorkerScope::BlockedConnections);
+            result = Box::pin(wait.repeat(Sequel::Nothing, start_by, result, attempt)).await;
+        } else {
+            result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
         }
     }
     let result = match result {

@@ -21,6 +21,7 @@ use crate::redis::outages::OutageWait;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::Session;
 use crate::redis::session::removals::Sequel;
+use crate::redis::session::workers::WorkerScope;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
 use anser_model::ring::Permission;
@@ -53,7 +54,7 @@ impl Block<'_> {
         let outline = self.outline().map_err(|error| failed(error.into()))?;
         let mut finding = Finding::Nothing;
         let mut lock_wait = LongLockWait::new(self.session);
-        let mut outage_wait = OutageWait::new(self.session);
+        let mut outage_wait = OutageWait::new(self.session, WorkerScope::Host);
         // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall,
         // a long lock or an outage.
         loop {

@@ -5,12 +5,15 @@
 use super::choice::Outline;
 use super::commit;
 use super::failure::Failure;
+use super::job_record::records_job;
 use super::pace::Deadline;
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
+use super::room_wait::RoomWait;
 use crate::config::Multi;
 use crate::redis::outages::OutageWait;
 use crate::redis::session::Session;
 use crate::redis::session::removals::Sequel;
+use crate::redis::session::workers::WorkerScope;
 use crate::store::{BULK_TIMEOUT, StoreError};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
@@ -82,21 +85,29 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     // A block that is late already has waited for its own connection, and not for locks.
     let is_in_time = Instant::now() < plan.start_by;
     let first_start_by = plan.start_by;
-    let mut outage_wait = OutageWait::new(plan.session);
     // A transaction of a series cannot start again once it has lost its locks.
-    let may_store_job = plan.hold.is_none() && plan.items.iter().any(Item::may_write);
-    let sequel = if may_store_job { Sequel::Block } else { Sequel::Nothing };
+    let may_restart = plan.hold.is_none();
+    let worker_scope = if may_restart { WorkerScope::Host } else { WorkerScope::Nothing };
+    let mut outage_wait = OutageWait::new(plan.session, worker_scope);
+    let mut room_wait = RoomWait::new(plan.session);
+    let sequel = if may_restart { sequel_of(plan) } else { Sequel::Nothing };
     loop {
         let result = commit::across_keys(plan).await;
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
-        if !deadline.is_awaited() {
+        let lacks_room = matches!(result, Err(Failure::Store(StoreError::DiskFull)));
+        if lacks_room && sequel == Sequel::JobRecord {
+            if room_wait.pause().await.is_none() {
+                return result;
+            }
+            // This wait can last for days, in which each outage has its own limit.
+            outage_wait = OutageWait::new(plan.session, worker_scope);
+        } else if !deadline.is_awaited() {
             return result;
-        }
-        if has_waited && is_in_time && Instant::now() < ends_at {
+        } else if has_waited && is_in_time && Instant::now() < ends_at {
             sleep(CONTENTION_PAUSE).await;
         } else {
             let Err(Failure::Store(error)) = &result else { return result };
-            if outage_wait.outwait(error.cause(), sequel, first_start_by).await.is_none() {
+            if outage_wait.outwait_error(error, sequel, first_start_by).await.is_none() {
                 return result;
             }
         }
@@ -105,6 +116,16 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
         let allowance = script_allowance(scripts, ends_at.saturating_duration_since(now));
         plan.start_by = now + store.config().wait_max + allowance;
         plan.overdue_since = Some(began);
+    }
+}
+
+fn sequel_of(plan: &Plan<'_>) -> Sequel {
+    if !plan.items.iter().any(Item::may_write) {
+        Sequel::Nothing
+    } else if records_job(plan) {
+        Sequel::JobRecord
+    } else {
+        Sequel::Block
     }
 }
 

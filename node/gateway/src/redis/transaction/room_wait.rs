@@ -1,4 +1,4 @@
-//! Lets a move wait until compaction has made room for it on nearly full disks.
+//! Lets a move, or the [record of a job](super::job_record), wait for room on nearly full disks.
 //!
 //! Invariant (I-422): a waiting move holds no lock, and has no effect. It gets no error for lack of space
 //! while its client waits, since workers exit on one.
@@ -27,13 +27,22 @@ impl<'a> RoomWait<'a> {
     /// Pauses if a lack of room for moves explains `error`. Returns the latest start of another attempt.
     pub(super) async fn outwait(&mut self, error: &StoreError, may_run_late: bool) -> Option<Instant> {
         let session = self.session;
-        let is_awaited = || session.is_known_connected() && !session.must_give_way();
         // The calls of a refused batch run alone, and then contend for their keys. A call can thus run out
         // of time before it is refused itself.
         let is_timeout = error.may_stem_from_lock() || *error == StoreError::ReplicasNotReady;
         let may_repeat = may_run_late || self.pauses > 0 || session.is_known_waiting();
         let is_contended = is_timeout && may_repeat && session.store().do_moves_lack_room();
-        if !(*error == StoreError::NoRoomForMove || is_contended) || !is_awaited() {
+        if !(*error == StoreError::NoRoomForMove || is_contended) {
+            return None;
+        }
+        self.pause().await
+    }
+
+    /// Pauses while the client is connected. Returns the latest start of another attempt.
+    pub(super) async fn pause(&mut self) -> Option<Instant> {
+        let session = self.session;
+        let is_awaited = || session.is_known_connected() && !session.must_give_way();
+        if !is_awaited() {
             return None;
         }
         let longest = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, self.pauses));

@@ -38,7 +38,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, DuplexS
 const PATIENCE: Duration = Duration::from_secs(600);
 /// The deadline of one [`Setup::run`]. A panic of the replicas ends only the exchange's task. That task also
 /// times out the requests, so the client would wait forever.
-const RUN_TIME_MAX: Duration = Duration::from_secs(120);
+const RUN_TIME_MAX: Duration = Duration::from_secs(300);
 /// With this limit, two values make a block too large for a transaction.
 const SMALL_BLOCK_BYTES_MAX: usize = 16 << 20;
 

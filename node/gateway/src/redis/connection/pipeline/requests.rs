@@ -8,6 +8,7 @@ use crate::redis::connection::long_write::LongWrite;
 use crate::redis::connection::work::Origin;
 use crate::redis::outages::OutageWait;
 use crate::redis::session::removals::Sequel;
+use crate::redis::session::workers::WorkerScope;
 use crate::redis::session::{SentRequest, Session};
 use crate::store::{BatchTime, ReplyInbox, StoreError};
 use anser_model::Key;
@@ -48,7 +49,10 @@ impl CommandGroup {
             result = Box::pin(session.repeat_after_delay(suspects, result, attempt)).await;
             if let Some(write) = self.origins.iter().find(|origin| origin.is_write) {
                 let start_by = session.waits.start_by(write.arrival);
-                result = Box::pin(OutageWait::new(session).repeat(sequel, start_by, result, attempt)).await;
+                let wait = OutageWait::new(session, WorkerScope::of(&self.commands));
+                result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
+            } else {
+                result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
             }
         }
         Finished::Request { group: self, result }

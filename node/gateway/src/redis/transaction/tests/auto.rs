@@ -130,6 +130,37 @@ fn moves_wait_for_room_without_locks_and_others_fail() {
 }
 
 #[test]
+fn only_the_block_with_which_a_worker_records_its_job_outwaits_full_disks() {
+    let is_full = Rc::new(Cell::new(false));
+    let lacks_room = is_full.clone();
+    let fault = move |execute: &ExecuteRequest| {
+        (lacks_room.get() && execute.request.adds_data()).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    let record = || ["ZADD index 1 tag", "HSET unacked tag job"].map(request);
+    run_with_faults(fault, async |[mut worker, mut recorder, mut stranger, _], _| {
+        for client in [&mut worker, &mut recorder] {
+            client.run("CLIENT SETINFO LIB-NAME redis-py").await;
+        }
+        worker.run("RPUSH jobs a b").await;
+        worker.run("BRPOP jobs 1").await;
+        sleep(Duration::from_secs(15)).await;
+        is_full.set(true);
+        assert!(is_error(&recorder.exec(record()).await, "OOM"), "the last pop is old");
+        worker.run("BRPOP jobs 1").await;
+        assert!(is_error(&stranger.exec(record()).await, "OOM"));
+        let schedule = ["ZADD scheduled 1 new", "HSET job:new state scheduled"].map(request);
+        assert!(is_error(&recorder.exec(schedule).await, "OOM"));
+        let operator = async {
+            sleep(Duration::from_secs(200)).await;
+            assert_eq!(stranger.run("EXISTS unacked").await, Frame::Integer(0));
+            is_full.set(false);
+        };
+        let (recorded, ()) = tokio::join!(recorder.exec(record()), operator);
+        assert_eq!(recorded, Frame::Array(vec![Frame::Integer(1); 2]));
+    });
+}
+
+#[test]
 fn move_outwaits_the_contention_that_the_refusal_of_another_has_caused() {
     let failure = Rc::new(Cell::new(None::<fn() -> Failure>));
     let current = failure.clone();

@@ -1,7 +1,8 @@
 //! The write with which a client stores a job that it has just removed outwaits an outage.
 //!
-//! I-425: a Redis write outwaits an outage only within a raised `max_wait`, or if its client has just removed
-//! data. It runs once, and is repeated only while its client is connected.
+//! I-425: a Redis command outwaits an outage only within a raised `max_wait`, if its client has just removed
+//! data, or if that is a worker. It runs once, and is repeated only while its client is connected. Also
+//! checked by `workers.rs`.
 
 use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
 use anser_resp::Frame;
@@ -43,16 +44,16 @@ fn push_that_comes_into_doubt_late_in_an_outage_still_runs_once() {
 }
 
 #[test]
-fn block_on_another_connection_of_the_worker_outwaits_an_outage() {
+fn block_after_a_removal_outwaits_an_outage() {
     let on_two_keys = (["HSET unacked job a", "ZADD index 1 job"], Onset::LostCommitReply);
     let on_one_key = (["SADD taken a", "SCARD taken"], Onset::LostReply);
     for (lines, lost_reply) in [on_two_keys, on_one_key] {
         for onset in [Onset::Refusal, Onset::LostRequest, lost_reply] {
-            run(async |worker, recorder, outage| {
-                recorder.run(HANDSHAKE).await;
-                worker.run("BRPOP jobs 1").await;
+            run(async |client, _, outage| {
+                client.run(HANDSHAKE).await;
+                client.run("RPOP jobs").await;
                 outage.begin(onset, 35);
-                assert_eq!(recorder.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(1); 2]));
+                assert_eq!(client.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(1); 2]));
             });
         }
     }

@@ -1,0 +1,181 @@
+//! Remembers the hosts on which workers of a job queue run.
+//!
+//! The workers of RQ and Celery exit on an error reply, whereas they outwait a Redis that is slow to answer.
+//! Their commands therefore [outwait an outage](crate::redis::outages). A worker has several connections and
+//! processes, of which only one blocks for jobs, so its address identifies it.
+//!
+//! Invariant (I-425): only a client that is known to wait counts as a worker.
+
+use super::Session;
+use crate::lock::lock;
+use crate::store::DELAY_WAIT_MAX;
+use anser_model::KeyspaceId;
+use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
+use foldhash::HashMap;
+use std::cell::{Cell, RefCell};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Beyond this many hosts, those without a connection are forgotten early.
+const HOSTS_MAX: usize = 16_384;
+/// A worker records its job within this time after the pop, even on a busy machine.
+const POP_MEMORY: Duration = Duration::from_secs(10);
+/// Failures of a connection belong to one outage if they are less than this apart.
+const OUTAGE_GAP: Duration = Duration::from_secs(10);
+
+/// An address, and the linearizable keyspace in which it has blocked for a job.
+type WorkerHost = (IpAddr, KeyspaceId);
+
+/// The hosts of workers, for all connections of the node.
+#[derive(Default)]
+pub(crate) struct WorkerHosts(Mutex<HashMap<WorkerHost, HostState>>);
+
+struct HostState {
+    /// The number of its open connections that have blocked for a job.
+    connections: usize,
+    /// When a blocking pop last returned a job.
+    last_pop: Option<Instant>,
+    /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
+    remembered_until: Instant,
+}
+
+/// Counts a connection among those of its host, until it is dropped.
+struct BlockedConnection {
+    hosts: Arc<WorkerHosts>,
+    host: WorkerHost,
+}
+
+/// What one connection knows about its worker.
+#[derive(Default)]
+pub(super) struct SessionWorker {
+    /// Set once it has blocked for a job.
+    blocked: RefCell<Option<BlockedConnection>>,
+    outage: Cell<Option<OutageTimes>>,
+}
+
+#[derive(Clone, Copy)]
+struct OutageTimes {
+    first_failure: Instant,
+    last_failure: Instant,
+}
+
+/// The connections on which a command waits for its worker's sake. Other programs may share the worker's
+/// address, and their libraries may time out just as a late command succeeds, and send it again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WorkerScope {
+    Nothing,
+    /// Those that have blocked for a job.
+    BlockedConnections,
+    /// All from the address of such a connection.
+    Host,
+}
+
+impl WorkerScope {
+    /// The scope for the commands of a plain request.
+    pub(crate) fn of(commands: &[Command]) -> WorkerScope {
+        if commands.iter().all(is_idempotent) { WorkerScope::Host } else { WorkerScope::BlockedConnections }
+    }
+}
+
+impl WorkerHosts {
+    fn add(self: &Arc<Self>, host: WorkerHost) -> BlockedConnection {
+        let mut hosts = lock(&self.0);
+        if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&host) {
+            hosts.retain(|_, state| state.connections > 0);
+        }
+        let unknown = HostState { connections: 0, last_pop: None, remembered_until: Instant::now() };
+        hosts.entry(host).or_insert(unknown).connections += 1;
+        BlockedConnection { hosts: Arc::clone(self), host }
+    }
+}
+
+impl Drop for BlockedConnection {
+    fn drop(&mut self) {
+        if let Some(state) = lock(&self.hosts.0).get_mut(&self.host) {
+            state.connections -= 1;
+            state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
+        }
+    }
+}
+
+impl Session {
+    /// Records that the client blocks for a job.
+    pub(crate) fn record_blocking_pop(&self) {
+        let Some(host) = self.worker_host() else { return };
+        let mut blocked = self.worker.blocked.borrow_mut();
+        if blocked.as_ref().is_none_or(|blocked| blocked.host != host) {
+            *blocked = Some(self.service.workers.add(host));
+        }
+    }
+
+    /// Records that a blocking pop has returned a job.
+    pub(crate) fn record_popped_job(&self) {
+        self.with_host_state(|state| state.last_pop = Some(Instant::now()));
+    }
+
+    /// Whether a block whose usual latest start is `start_by` has arrived soon after a pop by its host.
+    pub(super) fn follows_pop_of_host(&self, start_by: Instant) -> bool {
+        let last_pop = self.with_host_state(|state| state.last_pop).flatten();
+        last_pop.is_some_and(|popped| start_by < popped + POP_MEMORY + self.store().config().wait_max)
+    }
+
+    /// Whether the client is a worker that is known to wait, and for which waiting is better than an error.
+    pub(crate) fn waits_as_worker(&self, scope: WorkerScope) -> bool {
+        let is_in_scope = match scope {
+            WorkerScope::Nothing => false,
+            WorkerScope::BlockedConnections => self.worker.blocked.borrow().is_some(),
+            WorkerScope::Host => true,
+        };
+        let is_remembered =
+            |state: &mut HostState| state.connections > 0 || Instant::now() < state.remembered_until;
+        is_in_scope
+            && self.is_known_connected()
+            && self.with_host_state(is_remembered).unwrap_or(false)
+            && !self.would_move_after_error()
+    }
+
+    /// Records a worker's failure, and returns the end of its wait. The commands of a pipeline fail one after
+    /// another, so they share that end.
+    pub(crate) fn record_worker_failure(&self) -> Instant {
+        let now = Instant::now();
+        let running = self.worker.outage.get().filter(|outage| now < outage.last_failure + OUTAGE_GAP);
+        let first_failure = running.map_or(now, |outage| outage.first_failure);
+        self.worker.outage.set(Some(OutageTimes { first_failure, last_failure: now }));
+        first_failure + DELAY_WAIT_MAX
+    }
+
+    fn with_host_state<T>(&self, visit: impl FnOnce(&mut HostState) -> T) -> Option<T> {
+        let host = self.worker_host()?;
+        lock(&self.service.workers.0).get_mut(&host).map(visit)
+    }
+
+    fn worker_host(&self) -> Option<WorkerHost> {
+        if self.may_give_up_silently() {
+            return None;
+        }
+        let keyspace = self.keyspace().ok().filter(|keyspace| keyspace.is_linearizable)?;
+        Some((self.client.address.ip(), keyspace.id))
+    }
+}
+
+/// Whether a second execution leaves the same data. A worker of Celery takes a lock and binds its queues with
+/// such writes whenever it connects. `ZREM` is missing, since its reply hands over a job.
+fn is_idempotent(command: &Command) -> bool {
+    match command {
+        Command::String(StringCommand::Set { returns_old: false, .. }) => true,
+        Command::Set(SetCommand::Add(_) | SetCommand::Remove(_)) | Command::Key(KeyCommand::Delete) => true,
+        _ => is_safe_to_resend(command),
+    }
+}
+
+/// Whether a command is idempotent, and programs do not act on the reply of the write. That excludes `SADD`
+/// and `SET … NX`, with which they claim work.
+pub(super) fn is_safe_to_resend(command: &Command) -> bool {
+    match command {
+        Command::String(StringCommand::Set { presence: Presence::Any, returns_old: false, .. }) => true,
+        Command::Map(MapCommand::Set(_)) | Command::Key(KeyCommand::Expire { .. }) => true,
+        _ => command.is_read(),
+    }
+}

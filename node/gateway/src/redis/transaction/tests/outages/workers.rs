@@ -1,0 +1,215 @@
+//! The commands of a worker outwait an outage, on every connection from its host.
+
+use super::super::eval;
+use super::super::threads::{Fault, run_with_faults};
+use super::{Client, HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::gateway::Visitor;
+use anser_proto::objection::Objection;
+use anser_resp::Frame;
+use std::time::Duration;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, sleep};
+
+/// Lets one connection take the job b. The other belongs to a further process of that worker.
+async fn start_worker(popper: &mut Client<'_>, child: &mut Client<'_>) {
+    popper.run(HANDSHAKE).await;
+    child.run(HANDSHAKE).await;
+    popper.run("BRPOP jobs 1").await;
+    // The job runs for longer than any removal is remembered.
+    sleep(Duration::from_secs(160)).await;
+}
+
+#[test]
+fn command_of_a_worker_outwaits_an_outage() {
+    let cases = [
+        ("LLEN jobs", Frame::Integer(1)),
+        ("HSET job state started", Frame::Integer(1)),
+        ("SET result done EX 500", Frame::OK),
+        ("EXPIRE jobs 500", Frame::Integer(1)),
+        ("SET lock token NX PX 300000", Frame::OK),
+        ("SADD bindings jobs", Frame::Integer(1)),
+        ("WATCH jobs", Frame::OK),
+    ];
+    for (line, expected) in cases {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            outage.begin(Onset::Refusal, 100);
+            assert_eq!(child.run(line).await, expected, "{line}");
+        });
+    }
+}
+
+#[test]
+fn write_that_is_unsafe_to_resend_waits_only_on_the_connection_that_has_blocked() {
+    for line in ["INCR count", "RPUSH jobs c", "ZREM schedule due", "LPOP jobs"] {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            outage.begin(Onset::Refusal, 20);
+            assert!(is_error(&child.run(line).await, "NOREPLICAS"), "{line}");
+            assert!(!popper.run(line).await.is_error(), "{line}");
+        });
+    }
+}
+
+#[test]
+fn client_of_sentinel_waits_on_a_failing_node_only_to_record_its_job() {
+    for (lines, waits) in [(["ZADD index 1 job", "HSET unacked job a"], true), (["INCR a", "INCR b"], false)]
+    {
+        run(async |child, popper, outage| {
+            let service = outage.service.upgrade().unwrap();
+            let host = service.store.config().reported_address().ip();
+            service.sentinel.refer_backdated(Visitor { host, library: "redis-py".into() });
+            start_worker(popper, child).await;
+            popper.run("BRPOP jobs 1").await;
+            outage.begin(Onset::Refusal, 40);
+            service.sentinel.fail();
+            let reply = child.exec(lines.map(request)).await;
+            assert_eq!(reply == Frame::Array(vec![Frame::Integer(1); 2]), waits, "{reply:?}");
+            assert_eq!(is_error(&reply, "NOREPLICAS"), !waits, "{reply:?}");
+        });
+    }
+}
+
+#[test]
+fn read_of_a_damaged_key_fails_at_the_usual_time() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "damaged").then(|| Fault::Refusal(Objection::DamagedKey.into()))
+    };
+    run_with_faults(fault, async |[mut worker, ..], _| {
+        worker.run(HANDSHAKE).await;
+        worker.run("RPUSH jobs a").await;
+        worker.run("BRPOP jobs 1").await;
+        for line in ["GET damaged", "SET damaged value"] {
+            let sent = Instant::now();
+            assert!(is_error(&worker.run(line).await, "NOREPLICAS"), "{line}");
+            assert!(sent.elapsed() < Duration::from_secs(5), "{line}");
+        }
+    });
+}
+
+#[test]
+fn commands_of_a_pipeline_share_the_limit_of_the_wait() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        outage.begin(Onset::Refusal, 1000);
+        let sent = Instant::now();
+        send(child, &String::from_iter((0..200).map(|key| format!("GET {key}\r\n")))).await;
+        for _ in 0..200 {
+            assert!(child.read().await.is_error());
+        }
+        assert!(sent.elapsed() < Duration::from_secs(180), "{:?}", sent.elapsed());
+    });
+}
+
+#[test]
+fn script_of_a_worker_outwaits_an_outage() {
+    for (name, source) in [
+        ("EVAL", "return redis.call('INCR', KEYS[1])"),
+        ("EVAL_RO", "return redis.call('EXISTS', KEYS[1]) + 1"),
+    ] {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            // Virtual time would jump to the next timeout whenever a script runs on its thread.
+            tokio::time::resume();
+            outage.begin(Onset::Refusal, 5);
+            let mut call = eval(source, "1 count");
+            call[0] = name.into();
+            assert_eq!(popper.call(call).await, Frame::Integer(1), "{name}");
+        });
+    }
+}
+
+#[test]
+fn block_of_a_worker_outwaits_an_outage_and_runs_once() {
+    let on_two_keys = (["ZADD index 1 job", "HSET unacked job a"], Onset::LostCommitReply);
+    let on_one_key = (["SADD taken a", "SCARD taken"], Onset::LostReply);
+    let of_reads = (["LLEN jobs", "EXISTS jobs other"], Onset::LostReply);
+    for (lines, lost_reply) in [on_two_keys, on_one_key, of_reads] {
+        for onset in [Onset::Refusal, Onset::LostRequest, lost_reply] {
+            run(async |popper, child, outage| {
+                start_worker(popper, child).await;
+                outage.begin(onset, 35);
+                assert_eq!(child.exec(lines.map(request)).await, Frame::Array(vec![Frame::Integer(1); 2]));
+            });
+        }
+    }
+}
+
+#[test]
+fn write_in_doubt_waits_only_if_a_library_may_send_it_again() {
+    for (line, waits) in [("HSET job state started", true), ("INCR count", false), ("SADD claimed a", false)]
+    {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            outage.begin(Onset::LostReply, 20);
+            let reply = popper.run(line).await;
+            assert_eq!(reply == Frame::Integer(1), waits, "{reply:?}");
+            assert_eq!(is_error(&reply, "UNKNOWN"), !waits, "{reply:?}");
+        });
+    }
+}
+
+#[test]
+fn host_is_remembered_for_a_while_after_an_outage_has_closed_its_blocked_connection() {
+    for (pause_s, waits) in [(140, true), (160, false)] {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            outage.begin(Onset::Refusal, pause_s + 15);
+            send(popper, "BRPOP jobs 0\r\n").await;
+            assert_eq!(remaining_output(popper).await, "");
+            sleep(Duration::from_secs(pause_s)).await;
+            assert_eq!(child.run("LLEN jobs").await == Frame::Integer(1), waits, "{pause_s}");
+        });
+    }
+}
+
+#[test]
+fn other_clients_fail_at_the_usual_time() {
+    let cases = [
+        ("the worker may give up in silence", "PING", "BRPOP jobs 1", HANDSHAKE),
+        ("the client may give up in silence", HANDSHAKE, "BRPOP jobs 1", "PING"),
+        ("nobody has blocked for a job", HANDSHAKE, "RPOP jobs", HANDSHAKE),
+    ];
+    for (case, greeting, pop, other_greeting) in cases {
+        run(async |popper, other, outage| {
+            popper.run(greeting).await;
+            popper.run(pop).await;
+            other.run(other_greeting).await;
+            outage.begin(Onset::Refusal, 20);
+            let sent = Instant::now();
+            assert!(is_error(&other.run("SET key value").await, "NOREPLICAS"), "{case}");
+            assert!(sent.elapsed() < Duration::from_secs(5), "{case}");
+        });
+    }
+}
+
+#[test]
+fn wait_of_a_worker_has_a_limit() {
+    for lines in [&["LLEN jobs"][..], &["MULTI", "INCR a", "EXEC"], &["MULTI", "INCR a", "INCR b", "EXEC"]] {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            outage.begin(Onset::Refusal, 1000);
+            let sent = Instant::now();
+            let mut reply = Frame::Null;
+            for line in lines {
+                reply = child.run(line).await;
+            }
+            assert!(is_error(&reply, "NOREPLICAS"), "{lines:?} {reply:?}");
+            assert!((145..160).contains(&sent.elapsed().as_secs()), "{lines:?} {:?}", sent.elapsed());
+        });
+    }
+}
+
+#[test]
+fn write_of_a_worker_that_has_left_is_not_repeated() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        outage.begin(Onset::Refusal, 20);
+        send(child, "SET count 1\r\n").await;
+        sleep(Duration::from_secs(10)).await;
+        child.stream.shutdown().await.unwrap();
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(popper.run("EXISTS count").await, Frame::Integer(0));
+    });
+}
