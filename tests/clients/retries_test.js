@@ -94,8 +94,9 @@ check("a repeat gives the age of the first attempt in doubt", async (fixture) =>
   const busy = await fixture.serve(503, BUSY, 40_000);
   const unknown = [await fixture.serve(504, UNKNOWN, 2000), await fixture.serve(504, UNKNOWN, 2000)];
   await fixture.connect(busy, ...unknown, await fixture.serve(200, { results: [DONE] })).batch(puts(["a"]));
-  const [second = 0, third = 0] = fixture.agesMs;
-  assert.equal(fixture.agesMs.length, 2);
+  const [first, second = 0, third = 0] = fixture.agesMs;
+  assert.equal(fixture.agesMs.length, 3);
+  assert.equal(first, 0);
   assert.ok(second >= 2000 && third >= second + 1999 && third < 40_000, `${fixture.agesMs}`);
 });
 

@@ -40,7 +40,7 @@ pub fn forgotten_repeat_is_not_applied_again(cluster: &TestCluster) {
         http.call("POST /v1/batch/bank?timeout=30s", headers, batch.as_bytes()).expect(200).json()
     };
     let started = Instant::now();
-    let age = || format!("Anser-Repeat-Age-Ms: {}", started.elapsed().as_millis());
+    let age = || format!("Anser-Repeat-Age-Ms: {}", started.elapsed().as_millis() + 1);
     // A repeat is applied if its first attempt has not arrived, and recognized if it has.
     second.put("kv/bank/idle", &[IDEMPOTENT, &age()], b"once").expect(200);
     repeat_with_a_context_is_conditional(&mut second, &age());

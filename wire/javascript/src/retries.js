@@ -110,6 +110,8 @@ export class Nodes {
       ...call.headers,
       "authorization": this.#authorization,
       "idempotency-key": call.isRepeatable ? randomUUID() : undefined,
+      // It keeps the first attempt from following a repeat, which replaces it with its age.
+      "anser-repeat-age-ms": call.isRepeatable ? "0" : undefined,
     });
     for (const [name, value] of Object.entries(headers)) validateHeaderValue(name, value);
     let firstStarted = performance.now();

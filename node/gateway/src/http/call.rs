@@ -71,8 +71,13 @@ impl ApiCall {
         let (head, body) = request.into_parts();
         let store = session.api.store.clone();
         // Before any wait, which the age would not include.
-        let first_attempt = first_attempt(&head.headers, || store.now_ms())?;
-        let arrived_ms = head.headers.contains_key(&IDEMPOTENCY_KEY).then(|| store.now_ms());
+        let (first_attempt, arrived_ms) = match repeat_age_ms(&head.headers)? {
+            None => (None, None),
+            Some(0) => (None, Some(store.now_ms())),
+            Some(age_ms) => {
+                (Some(RepeatedAttempt { sent_at_ms: store.now_ms().saturating_sub(age_ms) }), None)
+            }
+        };
         let last_stall = store.sockets().detector().last_end();
         let caller = session.authenticate(&head.headers).await?;
         // A password may have waited for its verification.
@@ -129,8 +134,8 @@ impl HttpSession {
     }
 }
 
-/// The first attempt, if the request says that it is a repeat. `now_ms` must be the time of its arrival.
-fn first_attempt(headers: &HeaderMap, now_ms: impl Fn() -> u64) -> Result<Option<RepeatedAttempt>, Problem> {
+/// The age of the first attempt, if the request gives one. That attempt itself has the age 0.
+fn repeat_age_ms(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     let Some(text) = single_header(headers, &REPEAT_AGE)? else { return Ok(None) };
     let Ok(age_ms) = text.parse::<u64>() else {
         return Err(Problem::invalid("Anser-Repeat-Age-Ms: expected a whole number of milliseconds"));
@@ -138,7 +143,7 @@ fn first_attempt(headers: &HeaderMap, now_ms: impl Fn() -> u64) -> Result<Option
     if !headers.contains_key(&IDEMPOTENCY_KEY) {
         return Err(Problem::invalid("Anser-Repeat-Age-Ms: also send the first attempt's Idempotency-Key"));
     }
-    Ok(Some(RepeatedAttempt { sent_at_ms: now_ms().saturating_sub(age_ms) }))
+    Ok(Some(age_ms))
 }
 
 /// The value of a header that may appear once.

@@ -98,7 +98,7 @@ pub(super) struct BatchIdempotencyHeader {
 pub(super) struct RepeatAgeHeader {
     /// In a repeat with `Idempotency-Key`: the milliseconds since the first attempt was sent. If a key of a
     /// linearizable keyspace may have forgotten that attempt, the write gets status 504 instead of being
-    /// applied again.
+    /// applied again. Send 0 with the first attempt, so that it cannot follow its repeat.
     #[param(rename = "Anser-Repeat-Age-Ms", nullable = false)]
     repeat_age_ms: Option<u64>,
 }

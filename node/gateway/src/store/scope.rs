@@ -51,7 +51,7 @@ pub struct Scope {
     pub timeout: Option<Duration>,
     /// If the caller repeats its writes: the time of their first attempt.
     pub first_attempt: Option<RepeatedAttempt>,
-    /// If the caller may repeat its writes: the Unix time at which they reached this node.
+    /// If the caller announces such repeats: the Unix time at which its first attempt reached this node.
     pub arrived_ms: Option<u64>,
 }
 
@@ -186,22 +186,34 @@ impl Scope {
         condition: Condition,
         shared_id: Option<RequestId>,
     ) -> Result<ExecuteReply, StoreError> {
-        let command = write.command(condition);
-        let first_attempt = self.first_attempt.filter(|_| shared_id.is_some());
-        if let Some(first_attempt) = first_attempt {
+        if let Some(first_attempt) = self.first_attempt.filter(|_| shared_id.is_some()) {
             // Boxed, so that it does not enlarge the future of every write.
-            Box::pin(sleep(first_attempt.time_until_latest(self.store.now_ms()))).await;
+            return Box::pin(self.repeat_write(write, condition, shared_id, first_attempt)).await;
         }
+        let date = |request: &mut Request| {
+            if shared_id.is_some() {
+                request.issued = self.limit_to_arrival(request.issued);
+            }
+        };
+        self.send_write(write, condition, shared_id, date).await
+    }
+
+    /// Sends a linearizable write. `date` adjusts the timestamps of each attempt.
+    async fn send_write(
+        &self,
+        write: &Write,
+        condition: Condition,
+        shared_id: Option<RequestId>,
+        date: impl Fn(&mut Request),
+    ) -> Result<ExecuteReply, StoreError> {
+        let command = write.command(condition);
         let request = |rid, issued, retry: bool| {
-            let issued = if shared_id.is_some() { self.limit_to_arrival(issued) } else { issued };
             let rid = shared_id.unwrap_or(rid);
             // Another node may have sent it before. The mark keeps that attempt from following this one.
             let retry = retry || shared_id.is_some();
             let mut request =
                 Request { rid, issued, retry, commands: vec![command.clone()], extension: None };
-            if let Some(first_attempt) = first_attempt {
-                first_attempt.mark(&mut request);
-            }
+            date(&mut request);
             ClientRequest::Execute(Box::new(ExecuteRequest {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),

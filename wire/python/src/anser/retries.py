@@ -159,6 +159,9 @@ class Nodes:
             limits.read = HANDOVER_WAIT_S
         else:
             parameters["timeout"] = duration(timeout_s)
+        if call.is_write and call.is_repeatable and age_from is None:
+            # It keeps this attempt from following a repeat, however long it waits at its node.
+            headers = {**headers, "Anser-Repeat-Age-Ms": "0"}
         query = urlencode(parameters, errors="surrogateescape")
         request = httpx.Request(
             call.method,

@@ -11,13 +11,14 @@ use super::{Scope, UNEXPECTED_REPLY, Write};
 use crate::store::StoreError;
 use anser_model::state::register::Request;
 use anser_model::token::RevisionToken;
-use anser_model::types::operation::Reply;
+use anser_model::types::operation::{Condition, Reply};
 use anser_model::{Hlc, Level, RequestId};
 use anser_proto::client::{ContextArg, Failure, PutReceipt, PutReply};
 use anser_proto::consensus::mismatch::Mismatch;
 use anser_proto::consensus::register::ExecuteReply;
 use anser_proto::types::condition::condition_of;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Covers the requests' ways to their nodes, and the difference between the nodes' clocks.
 const MARGIN_MS: u64 = 1000;
@@ -35,12 +36,12 @@ pub struct RepeatedAttempt {
 impl RepeatedAttempt {
     /// The time until the end of its period. A repeat that was recorded under a future time would make its
     /// key refuse the writes of other clients, once it is evicted.
-    pub(super) fn time_until_latest(self, now_ms: u64) -> Duration {
+    fn time_until_latest(self, now_ms: u64) -> Duration {
         Duration::from_millis(self.sent_at_ms.saturating_add(MARGIN_MS).saturating_sub(now_ms).min(MARGIN_MS))
     }
 
     /// Makes a request the repeat of this attempt.
-    pub(super) fn mark(self, request: &mut Request) {
+    fn mark(self, request: &mut Request) {
         let earliest = Hlc::from_ms(self.sent_at_ms.saturating_sub(MARGIN_MS));
         let latest = Hlc::from_ms(self.sent_at_ms.saturating_add(MARGIN_MS));
         request.issued = request.issued.min(earliest);
@@ -53,6 +54,28 @@ impl Scope {
     /// waited at this node.
     pub(super) fn limit_to_arrival(&self, issued: Hlc) -> Hlc {
         self.arrived_ms.map_or(issued, |arrived_ms| issued.min(Hlc::from_ms(arrived_ms + WAIT_MARGIN_MS)))
+    }
+
+    /// Returns the result of the first attempt, or else applies the write.
+    pub(super) async fn repeat_write(
+        &self,
+        write: &Write,
+        condition: Condition,
+        shared_id: Option<RequestId>,
+        first_attempt: RepeatedAttempt,
+    ) -> Result<ExecuteReply, StoreError> {
+        let wait = first_attempt.time_until_latest(self.store.now_ms());
+        if !wait.is_zero() {
+            let apply_at = Instant::now() + wait;
+            // A busy key would forget the result during the wait. No register applies this timestamp.
+            let asking =
+                self.send_write(write, condition, shared_id, |request| request.issued = Hlc::default());
+            if let Ok(Ok(executed)) = timeout_at(apply_at, asking).await {
+                return Ok(executed);
+            }
+            sleep_until(apply_at).await;
+        }
+        self.send_write(write, condition, shared_id, |request| first_attempt.mark(request)).await
     }
 
     /// Repeats a put as the command that a coordinator would make of it, since a put has no extension.

@@ -166,6 +166,17 @@ fn early_repeat_waits_for_the_time_under_which_it_is_recorded() {
 }
 
 #[test]
+fn early_repeat_gets_the_result_of_its_first_attempt_at_once() {
+    after_delayed_attempt(async |replica, scope, write| {
+        let first = replica.borrow_mut().propose_delayed();
+        let sent = tokio::time::Instant::now();
+        let repeated = scope.put_if(write, Condition::None).await.unwrap();
+        assert_eq!(Verdict::Replied(repeated.replies), first);
+        assert!(sent.elapsed() < Duration::from_millis(20), "{:?}", sent.elapsed());
+    });
+}
+
+#[test]
 fn repeat_only_asks_for_the_result_beside_a_member_without_extensions() {
     after_delayed_attempt(async |replica, scope, write| {
         replica.borrow_mut().refuses_extensions = true;
