@@ -137,6 +137,15 @@ fn purge_markers_keep_a_span() {
 }
 
 #[test]
+fn resume_point_precedes_the_first_live_key_of_the_listing() {
+    let mut bench = with_tombstones(5);
+    revive(&mut bench, 3);
+    for (is_reverse, resume) in [(false, "{g}0003"), (true, "{g}0003\0")] {
+        assert_eq!(list(&mut bench, KeyBounds { is_reverse, ..whole_group() }).resume.unwrap().key, resume);
+    }
+}
+
+#[test]
 fn resume_point_stays_within_the_range() {
     let mut bench = with_tombstones(200);
     head(&mut bench, false);

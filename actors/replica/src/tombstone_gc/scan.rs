@@ -199,14 +199,17 @@ mod tests {
         let Bench { replica, now, .. } = &mut bench;
         let shard = &mut replica.shard;
         let mut scan = TombstoneScan { empty_passes: 20, next_page_at: Tick(u64::MAX), ..Default::default() };
-        let mut dead_keys_at = |scan: &mut TombstoneScan, ms: u64| {
+        let dead_keys_at = |scan: &mut TombstoneScan, shard: &mut Shard, ms: u64| {
             let now = Now { tick: now.tick.plus_ms(ms), wall_ms: WALL_MS + ms };
             scan.on_timeout(shard, &mut Scans::default(), now, &mut Outbox::new());
             shard.tombstones.dead_keys(now.wall_ms).count()
         };
-        assert_eq!(dead_keys_at(&mut scan, 1_000), 1);
+        assert_eq!(dead_keys_at(&mut scan, shard, 1_000), 1);
         assert_eq!(scan.interval_ms(), PASS_INTERVAL_MS, "the key may have been flushed");
-        assert_eq!(dead_keys_at(&mut scan, 2_000), 1, "scans are a minute apart");
+        scan.next_page_at = Tick(u64::MAX);
+        assert_eq!(scan.wakes_at(shard), Some(now.tick.plus_ms(1_000 + EXPIRY_CHECK_INTERVAL_MS)));
+        assert_eq!(dead_keys_at(&mut scan, shard, 2_000), 1, "scans are a minute apart");
+        assert_eq!(dead_keys_at(&mut scan, shard, 1_000 + EXPIRY_CHECK_INTERVAL_MS), 2);
     }
 
     #[test]
