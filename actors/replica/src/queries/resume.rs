@@ -106,7 +106,7 @@ impl LeadingRun<'_> {
             true => keys.start.clone()..range.end.clone(),
         };
         let run = DeadSpan { keys, lsn: page.lsn };
-        shard.dead_spans.check_clock(now.wall_ms);
+        shard.dead_spans.check_clock(shard.confirmed_ms(now).unwrap_or_default());
         let fills_page = page.more && self.next.is_none();
         if fills_page || shard.dead_spans.touches(&examined) {
             shard.dead_spans.record(run, &examined, self.expired_by_ms)

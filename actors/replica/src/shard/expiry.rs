@@ -16,12 +16,13 @@ impl Shard {
         Some(confirmed_ms.saturating_sub(window_ms + window_ms / 5))
     }
 
-    /// The Unix time that has passed on the clock of every coordinator, or 0 without a confirmed time.
+    /// The Unix time that has passed on every clock within the allowed drift, or 0 without a confirmed time.
     pub fn expired_by_ms(&self, now: Now) -> u64 {
         self.confirmed_ms(now).unwrap_or_default().saturating_sub(self.config.limits.max_drift_ms)
     }
 
-    fn confirmed_ms(&self, now: Now) -> Option<u64> {
+    /// The Unix time that has passed both here and on a majority of the members, if that is known.
+    pub fn confirmed_ms(&self, now: Now) -> Option<u64> {
         let base_ms = self.confirmed_base_ms?;
         // A slow local clock also delays it, since this node's reads still return the value.
         Some((now.tick.0 / 1000).saturating_add_signed(base_ms).min(now.wall_ms))

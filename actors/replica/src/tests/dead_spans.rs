@@ -198,6 +198,18 @@ fn clock_that_is_set_back_reveals_skipped_values() {
 }
 
 #[test]
+fn fast_clock_skips_no_values_once_the_confirmed_time_is_corrected() {
+    let mut bench = with_tombstones(10);
+    store(&mut bench, 11..20, &expired("v"));
+    bench.confirm_time(WALL_MS + 60_000);
+    head(&mut bench, false);
+    bench.confirm_time(WALL_MS - 1);
+    bench.now.wall_ms = WALL_MS + 60_000;
+    let (_, listed) = head(&mut bench, false);
+    assert!(listed >= 9, "{listed}");
+}
+
+#[test]
 fn scans_and_clusters_with_older_nodes_get_plain_listings() {
     let is_plain =
         |answers: Vec<Answer>| matches!(answers[..], [(_, Body::Replicated(ReplicaReply::Listed(_)))]);

@@ -103,9 +103,9 @@ impl DeadSpans {
         self.insert(DeadSpan { keys: key.behind()..keys.end, lsn });
     }
 
-    /// Forgets all spans if the clock was set back so far that one of their values is visible again.
-    pub fn check_clock(&mut self, now_ms: u64) {
-        if now_ms < self.expired_by_ms {
+    /// Forgets all spans if the confirmed time has fallen back so far that one of their values is visible.
+    pub fn check_clock(&mut self, confirmed_ms: u64) {
+        if confirmed_ms < self.expired_by_ms {
             self.clear();
         }
     }
