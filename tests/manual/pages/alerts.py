@@ -23,8 +23,8 @@ TITLES = {
 }
 INTRODUCTION = """\
 Look an alert up here by its name. [Monitoring](monitoring.md#prometheus-and-grafana) shows how to load the
-rules into Prometheus. The severity `page` needs an operator now, and `ticket` can wait. Prometheus fills in the
-names in braces."""
+rules into Prometheus. The severity `page` needs an operator now, and `ticket` can wait. Prometheus
+fills in the names in braces."""
 COMMENTED_RULE = re.compile(r"(?P<comment>(?:^ +#.*\n)+) +- alert: (?P<name>\w+)", re.MULTILINE)
 REFERENCE = re.compile(r'(?P<path>[\w/-]+\.md)(?:#(?P<anchor>[\w-]+)|, "(?P<heading>[^"]+)")?')
 
