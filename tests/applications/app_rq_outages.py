@@ -1,4 +1,4 @@
-"""RQ's workers keep running, and run every job once, while the nodes that they do not connect to pause together."""
+"""RQ's workers keep running, and run every job once, while the other two nodes pause together."""
 
 import contextlib
 
