@@ -94,9 +94,9 @@ check("a repeat gives the age of the first attempt in doubt", async (fixture) =>
   const busy = await fixture.serve(503, BUSY, 40_000);
   const unknown = [await fixture.serve(504, UNKNOWN, 2000), await fixture.serve(504, UNKNOWN, 2000)];
   await fixture.connect(busy, ...unknown, await fixture.serve(200, { results: [DONE] })).batch(puts(["a"]));
-  const [first, second = 0, third = 0] = fixture.agesMs;
-  assert.equal(fixture.agesMs.length, 3);
-  assert.equal(first, 0);
+  const [second = 0, third = 0] = fixture.agesMs.slice(2);
+  assert.equal(fixture.agesMs.length, 4);
+  assert.deepEqual(fixture.agesMs.slice(0, 2), [0, 0]);
   assert.ok(second >= 2000 && third >= second + 1999 && third < 40_000, `${fixture.agesMs}`);
 });
 

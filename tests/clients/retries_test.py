@@ -81,8 +81,8 @@ class Retries(unittest.TestCase):
     def test_repeat_gives_the_age_of_the_first_attempt_in_doubt(self) -> None:
         urls = [self.serve(503, BUSY, takes_s=40), *(self.serve(504, UNKNOWN, takes_s=2) for _ in "ab")]
         self.connect(*urls, self.serve(200, {"results": [DONE]})).batch([Put("a", 1)])
-        first, second, third = self.ages_ms
-        self.assertEqual(first, 0)
+        *first, second, third = self.ages_ms
+        self.assertEqual(first, [0, 0])
         self.assertTrue(second >= 2000 and second + 1999 <= third < 40_000, self.ages_ms)
 
     def test_repeat_is_not_sent_after_a_slow_lookup(self) -> None:
