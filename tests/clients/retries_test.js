@@ -8,11 +8,15 @@ import * as anser from "../../wire/javascript/src/index.js";
 
 const BUSY = { status: 503, type: "urn:anser:problem:node-busy" };
 const UNKNOWN = { status: 504, type: "urn:anser:problem:unknown-outcome" };
+const NODE_TIME_MS = 1_000_000_000_000;
+const WRONG_TIME = { status: 503, type: "urn:anser:problem:bad-clock", arrived_at_ms: NODE_TIME_MS };
 const DONE = { status: 200 };
 
 let skippedMs = 0;
 const now = performance.now.bind(performance);
 performance.now = () => now() + skippedMs;
+const dateNow = Date.now;
+Date.now = () => dateNow() + skippedMs;
 
 /** The servers and clients of one test. */
 class Fixture {
@@ -20,8 +24,8 @@ class Fixture {
   asked = [];
   /** The `timeout` of the latest request. */
   timeoutMs = Infinity;
-  /** The age of each request that had one. @type {number[]} */
-  agesMs = [];
+  /** The `attempt` and the time of each request that had them. @type {[string, number][]} */
+  attempts = [];
   /** @type {{close: () => void}[]} */
   open = [];
 
@@ -34,9 +38,10 @@ class Fixture {
     const server = http.createServer((request, response) => {
       const url = `http://${request.headers.host}`;
       this.asked.push(url);
-      this.timeoutMs = parseInt(new URL(request.url ?? "", url).searchParams.get("timeout") ?? "");
-      const age = request.headers["anser-repeat-age-ms"];
-      if (age) this.agesMs.push(Number(age));
+      const query = new URL(request.url ?? "", url).searchParams;
+      this.timeoutMs = parseInt(query.get("timeout") ?? "");
+      const attempt = query.get("attempt");
+      if (attempt) this.attempts.push([attempt, Number(request.headers["anser-first-sent-at-ms"])]);
       skippedMs += takesMs;
       response.statusCode = status;
       request.on("end", () => response.end(typeof body === "string" ? body : JSON.stringify(body))).resume();
@@ -90,14 +95,26 @@ check("a repeat ends while the replicas recognize it", async (fixture) => {
   assert.equal(fixture.asked.length, 3);
 });
 
-check("a repeat gives the age of the first attempt in doubt", async (fixture) => {
+check("a repeat carries the time of the first attempt in doubt", async (fixture) => {
   const busy = await fixture.serve(503, BUSY, 40_000);
   const unknown = [await fixture.serve(504, UNKNOWN, 2000), await fixture.serve(504, UNKNOWN, 2000)];
   await fixture.connect(busy, ...unknown, await fixture.serve(200, { results: [DONE] })).batch(puts(["a"]));
-  const [second = 0, third = 0] = fixture.agesMs.slice(2);
-  assert.equal(fixture.agesMs.length, 4);
-  assert.deepEqual(fixture.agesMs.slice(0, 2), [0, 0]);
-  assert.ok(second >= 2000 && third >= second + 1999 && third < 40_000, `${fixture.agesMs}`);
+  const [refusedMs = 0, inDoubtMs = 0] = fixture.attempts.map(([, sentAtMs]) => sentAtMs);
+  assert.ok(inDoubtMs >= refusedMs + 40_000);
+  const later = ["first", "repeat", "repeat"].map((kind) => [kind, inDoubtMs]);
+  assert.deepEqual(fixture.attempts, [["first", refusedMs], ...later]);
+});
+
+check("a refused time corrects the clock for a first attempt, but not for a repeat", async (fixture) => {
+  const refusing = await fixture.serve(503, WRONG_TIME);
+  const healthy = await fixture.serve(200, {});
+  await fixture.connect(refusing, healthy).put("a", 1);
+  assert.deepEqual(fixture.asked, [refusing, refusing, refusing, refusing, healthy]);
+  for (const [, sentAtMs] of fixture.attempts.slice(1)) assert.ok(Math.abs(sentAtMs - NODE_TIME_MS) < 60_000);
+  fixture.attempts = [];
+  await fixture.connect(await fixture.serve(504, UNKNOWN), refusing, healthy).put("a", 1);
+  const repeat = ["repeat", fixture.attempts[0]?.[1]];
+  assert.deepEqual(fixture.attempts.slice(1), [repeat, repeat]);
 });
 
 check("only a batch that hands over data omits the default timeout", async (fixture) => {

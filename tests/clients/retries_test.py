@@ -18,6 +18,8 @@ from anser import Delete, Get, Put
 
 BUSY = {"status": 503, "type": "urn:anser:problem:node-busy"}
 UNKNOWN = {"status": 504, "type": "urn:anser:problem:unknown-outcome"}
+NODE_TIME_MS = 1_000_000_000_000
+WRONG_TIME = {"status": 503, "type": "urn:anser:problem:bad-clock", "arrived_at_ms": NODE_TIME_MS}
 DONE = {"status": 200}
 
 
@@ -25,10 +27,13 @@ class Retries(unittest.TestCase):
     def setUp(self) -> None:
         # The URL and the `timeout` of each request.
         self.requests: list[tuple[str, str]] = []
-        self.ages_ms: list[int] = []
+        # The `attempt` and the time of each request that had them.
+        self.attempts: list[tuple[str, int]] = []
         self.skipped_s = 0.0
         monotonic = time.monotonic
         self.enterContext(patch("time.monotonic", lambda: monotonic() + self.skipped_s))
+        time_ns = time.time_ns
+        self.enterContext(patch("time.time_ns", lambda: time_ns() + int(self.skipped_s * 1e9)))
 
     def serve(self, status: int, body: object, takes_s: float = 0) -> str:
         """Starts a server with one response, which advances the clock by `takes_s`. Returns its URL."""
@@ -38,8 +43,10 @@ class Retries(unittest.TestCase):
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 self.rfile.read(int(self.headers.get("Content-Length", 0)))
-                test.requests.append((url, parse_qs(urlsplit(self.path).query).get("timeout", [""])[0]))
-                test.ages_ms += map(int, self.headers.get_all("Anser-Repeat-Age-Ms", []))
+                query = parse_qs(urlsplit(self.path).query)
+                test.requests.append((url, query.get("timeout", [""])[0]))
+                if "attempt" in query:
+                    test.attempts.append((query["attempt"][0], int(self.headers["Anser-First-Sent-At-Ms"])))
                 test.skipped_s += takes_s
                 self.send_response_only(status)
                 self.end_headers()
@@ -78,12 +85,25 @@ class Retries(unittest.TestCase):
         self.assertRaises(anser.UnknownOutcome, late.put, "a", 1)
         self.assertEqual(len(self.requests), 3)
 
-    def test_repeat_gives_the_age_of_the_first_attempt_in_doubt(self) -> None:
+    def test_repeat_carries_the_time_of_the_first_attempt_in_doubt(self) -> None:
         urls = [self.serve(503, BUSY, takes_s=40), *(self.serve(504, UNKNOWN, takes_s=2) for _ in "ab")]
         self.connect(*urls, self.serve(200, {"results": [DONE]})).batch([Put("a", 1)])
-        *first, second, third = self.ages_ms
-        self.assertEqual(first, [0, 0])
-        self.assertTrue(second >= 2000 and second + 1999 <= third < 40_000, self.ages_ms)
+        (kind, refused_ms), *later = self.attempts
+        in_doubt_ms = later[0][1]
+        self.assertEqual(kind, "first")
+        self.assertGreaterEqual(in_doubt_ms, refused_ms + 40_000)
+        self.assertEqual(later, [(kind, in_doubt_ms) for kind in ("first", "repeat", "repeat")])
+
+    def test_refused_time_corrects_the_clock_for_a_first_attempt_but_not_for_a_repeat(self) -> None:
+        refusing = self.serve(503, WRONG_TIME)
+        healthy = self.serve(200, {})
+        self.connect(refusing, healthy).put("a", 1)
+        self.assertEqual(self.asked(), [refusing] * 4 + [healthy])
+        for _, sent_at_ms in self.attempts[1:]:
+            self.assertAlmostEqual(sent_at_ms, NODE_TIME_MS, delta=60_000)
+        self.attempts.clear()
+        self.connect(self.serve(504, UNKNOWN), refusing, healthy).put("a", 1)
+        self.assertEqual(self.attempts[1:], [("repeat", self.attempts[0][1])] * 2)
 
     def test_repeat_is_not_sent_after_a_slow_lookup(self) -> None:
         first = self.serve(504, UNKNOWN)

@@ -12,6 +12,7 @@
 //! | [`documents`], `problem` | the JSON of results and errors |
 //! | `json_text`, `json_writer` | its encoding in steps, and its charge |
 
+mod attempts;
 mod batch;
 mod browsers;
 mod buffers;

@@ -46,7 +46,7 @@ pub(crate) use first_attempt::{BatchTime, FirstAttempt, KeyCommands};
 pub(crate) use large_reads::ListedElements;
 pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
 pub(crate) use persistence::{ClientPresence, DELAY_WAIT_MAX, PERSISTENCE, Persistence};
-pub use scope::{RepeatedAttempt, Scope, WatchLoop, Write};
+pub use scope::{DatedAttempt, Scope, WatchLoop, Write};
 pub(crate) use shared::PAGES_MAX;
 pub use shared::SharedStore;
 pub(crate) use slowness::{SLOW_WRITE_MIN, may_run_late, slow_attempt_time};

@@ -1,6 +1,14 @@
 // The errors of requests. A write that throws has either `Failed`, or an `UnknownOutcome`.
 
-/** @typedef {{status?: number, type?: string, detail?: string, revision?: string, operation?: number}} Problem */
+/**
+ * @typedef {object} Problem
+ * @property {number} [status]
+ * @property {string} [type]
+ * @property {string} [detail]
+ * @property {string} [revision]
+ * @property {number} [operation]
+ * @property {number} [arrived_at_ms]
+ */
 
 export const TYPE_PREFIX = "urn:anser:problem:";
 
@@ -20,6 +28,8 @@ export class AnserError extends Error {
     this.revision = problem.revision ?? null;
     /** The position of the operation that has failed a whole batch. */
     this.operation = problem.operation;
+    /** The node's Unix time, if it has refused the time of the request. */
+    this.arrivedAtMs = problem.arrived_at_ms;
   }
 }
 

@@ -165,6 +165,8 @@ export class AnserError extends Error {
   readonly revision: string | null;
   /** The position of the operation that has failed a whole batch. */
   readonly operation: number | undefined;
+  /** The node's Unix time, if it has refused the time of the request. */
+  readonly arrivedAtMs: number | undefined;
 }
 /** The request had no effect, and never will. */
 export class Failed extends AnserError {}

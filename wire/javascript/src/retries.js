@@ -1,7 +1,7 @@
 // Failover and retries.
 //
 // Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
-// A repeat gives the age of that attempt, so that a key that has forgotten it refuses the repeat.
+// A repeat carries the time of that attempt, so that a linearizable key applies at most one of them.
 
 import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";
@@ -16,7 +16,7 @@ import {
   Unavailable,
   UnknownOutcome,
 } from "./errors.js";
-import { NotSent, readBody, Transport } from "./transport.js";
+import { FirstAttempt, NotSent, readBody, Transport } from "./transport.js";
 
 /** @import { Response } from "./transport.js" */
 /** @import { Cluster } from "./index.d.ts" */
@@ -55,6 +55,8 @@ const UPLOAD_MS_PER_BYTE = 250 / 2 ** 20;
 const AVOID_FAILED_NODE_MS = 30_000;
 /** A node may wait for a feed's replica long after that has returned. So many such waits do not count. */
 const EXCUSED_WAITS_MAX = 3;
+/** So many refusals of a write's time do not count as failures. They correct the estimate of the nodes' clock. */
+const CLOCK_CORRECTIONS_MAX = 3;
 const PAUSE_FIRST_MS = 20;
 const PAUSE_DOUBLINGS_MAX = 6;
 
@@ -65,6 +67,7 @@ export class Nodes {
   #transport;
   #authorization;
   #limits;
+  #clockOffsetMs = 0;
 
   /**
    * @param {Cluster} cluster
@@ -110,45 +113,56 @@ export class Nodes {
       ...call.headers,
       "authorization": this.#authorization,
       "idempotency-key": call.isRepeatable ? randomUUID() : undefined,
-      // It keeps the first attempt from following a repeat, which replaces it with its age.
-      "anser-repeat-age-ms": call.isRepeatable ? "0" : undefined,
     });
     for (const [name, value] of Object.entries(headers)) validateHeaderValue(name, value);
     let firstStarted = performance.now();
     let repeatUntil = Infinity;
     /** @type {UnknownOutcome | undefined} */
     let doubt;
-    /** @type {number | undefined} */
-    let ageFrom;
+    /** @type {FirstAttempt | undefined} */
+    let firstAttempt;
+    let untried = this.#byPreference();
     let failures = 0;
     let excusedWaits = 0;
-    for (let round = 1;; round++) {
-      for (const node of this.#byPreference()) {
-        const started = performance.now();
-        const leftMs = repeatUntil - started;
-        if (leftMs < REPEAT_MIN_MS) throw doubt;
-        if (this.#transport.isClosed) throw doubt ?? new Failed("the client is closed");
-        const outcome = await this.#attempt(node.url, { ...call, headers }, leftMs, ageFrom);
-        if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
-        call.signal?.throwIfAborted();
-        const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
-        if (!isTemporary) throw doubt ?? outcome;
-        this.avoid(node);
-        if (outcome instanceof UnknownOutcome && !doubt) {
-          if (!call.isRepeatable) throw outcome;
-          doubt = outcome;
-          ageFrom = started;
-          repeatUntil = started + REPEAT_WITHIN_MS;
+    let clockCorrections = 0;
+    for (;;) {
+      const started = performance.now();
+      const leftMs = repeatUntil - started;
+      if (leftMs < REPEAT_MIN_MS) throw doubt;
+      if (this.#transport.isClosed) throw doubt ?? new Failed("the client is closed");
+      const node = /** @type {Node} */ (untried.shift());
+      if (call.isRepeatable && !doubt) firstAttempt = new FirstAttempt(this.#clockOffsetMs);
+      const outcome = await this.#attempt(node.url, { ...call, headers }, leftMs, firstAttempt);
+      if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
+      call.signal?.throwIfAborted();
+      const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
+      if (!isTemporary) throw doubt ?? outcome;
+      if (firstAttempt && !doubt && outcome.arrivedAtMs !== undefined) {
+        const delayMs = outcome.arrivedAtMs - firstAttempt.stamp();
+        this.#clockOffsetMs = firstAttempt.clockOffsetMs + delayMs;
+        clockCorrections++;
+        if (clockCorrections <= CLOCK_CORRECTIONS_MAX) {
+          untried.unshift(node);
+          continue;
         }
-        failures++;
-        const waitedMs = performance.now() - started;
-        if (call.timeoutMinMs && waitedMs >= call.timeoutMinMs / 2 && excusedWaits < EXCUSED_WAITS_MAX) {
-          excusedWaits++;
-          firstStarted += Math.min(waitedMs, call.timeoutMinMs);
-        }
-        if (this.isExhausted(failures, firstStarted)) throw doubt ?? outcome;
       }
-      await backoff(round, call.signal);
+      this.avoid(node);
+      if (outcome instanceof UnknownOutcome && !doubt) {
+        if (!call.isRepeatable) throw outcome;
+        doubt = outcome;
+        repeatUntil = started + REPEAT_WITHIN_MS;
+      }
+      failures++;
+      const waitedMs = performance.now() - started;
+      if (call.timeoutMinMs && waitedMs >= call.timeoutMinMs / 2 && excusedWaits < EXCUSED_WAITS_MAX) {
+        excusedWaits++;
+        firstStarted += Math.min(waitedMs, call.timeoutMinMs);
+      }
+      if (this.isExhausted(failures, firstStarted)) throw doubt ?? outcome;
+      if (untried.length === 0) {
+        await backoff(failures / this.#nodes.length, call.signal);
+        untried = this.#byPreference();
+      }
     }
   }
 
@@ -162,9 +176,9 @@ export class Nodes {
    * @param {URL} url
    * @param {Call & {headers: Record<string, string>}} call
    * @param {number} leftMs
-   * @param {number | undefined} ageFrom
+   * @param {FirstAttempt | undefined} firstAttempt
    */
-  async #attempt(url, call, leftMs, ageFrom) {
+  async #attempt(url, call, leftMs, firstAttempt) {
     const { method, headers, body, signal, isWrite = false, extraMs = 0, timeoutMinMs = 0 } = call;
     const wantedMs = Math.max(this.#limits.timeoutMs ?? TIMEOUT_DEFAULT_MS, timeoutMinMs) +
       (body?.length ?? 0) * UPLOAD_MS_PER_BYTE;
@@ -173,12 +187,13 @@ export class Nodes {
     // Without `timeout`, the node asks for the outcome for as long as the connection is open.
     const isPatient = call.handsOverData && this.#limits.timeoutMs === undefined;
     const timeout = isPatient ? undefined : duration(timeoutMs);
-    const query = new URLSearchParams(withoutUndefined({ ...call.parameters, timeout }));
+    const attempt = firstAttempt && (firstAttempt.sentAtMs === undefined ? "first" : "repeat");
+    const query = new URLSearchParams(withoutUndefined({ ...call.parameters, timeout, attempt }));
     const path = `${url.pathname.replace(/(\/v1)?\/?$/, "")}/v1/${call.path}?${query}`;
     const limits = {
       connectMaxMs,
       sendBy: performance.now() + leftMs - timeoutMs,
-      ageFrom,
+      firstAttempt,
       silenceMaxMs: isPatient ? HANDOVER_WAIT_MS : Math.ceil(timeoutMs + extraMs + REPLY_MARGIN_MS),
     };
     try {

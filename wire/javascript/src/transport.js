@@ -15,7 +15,7 @@ import https from "node:https";
  * @property {Uint8Array} [body]
  * @property {number} connectMaxMs
  * @property {number} sendBy The latest `performance.now()` at which the request may leave.
- * @property {number} [ageFrom] For the repeat of a write, the `performance.now()` from which its age counts.
+ * @property {FirstAttempt} [firstAttempt] Set for a write that may be repeated.
  * @property {number} silenceMaxMs
  * @property {AbortSignal} [signal]
  */
@@ -27,6 +27,25 @@ const POOL = { keepAlive: true, maxSockets: 1024, maxFreeSockets: 64, timeout: 5
 
 /** No connection was made, so the request cannot have had an effect. */
 export class NotSent extends Error {}
+
+/** The time that all attempts of a write carry. */
+export class FirstAttempt {
+  /**
+   * The Unix time by the estimate of the nodes' clock, once the attempt has left.
+   * @type {number | undefined}
+   */
+  sentAtMs;
+
+  /** @param {number} clockOffsetMs The estimate of how far the nodes' clock is ahead of this machine's. */
+  constructor(clockOffsetMs) {
+    this.clockOffsetMs = clockOffsetMs;
+  }
+
+  stamp() {
+    this.sentAtMs ??= Date.now() + this.clockOffsetMs;
+    return this.sentAtMs;
+  }
+}
 
 export class Transport {
   #plain = new http.Agent(POOL);
@@ -48,7 +67,7 @@ export class Transport {
    * @param {Exchange} exchange
    * @returns {Promise<Response>}
    */
-  send(node, { method, path, headers, body, connectMaxMs, sendBy, ageFrom, silenceMaxMs, signal }) {
+  send(node, { method, path, headers, body, connectMaxMs, sendBy, firstAttempt, silenceMaxMs, signal }) {
     const isSecure = node.protocol === "https:";
     const agent = isSecure ? this.#secure : this.#plain;
     const request = (isSecure ? https : http).request(node, { method, path, headers, agent, signal });
@@ -70,9 +89,7 @@ export class Transport {
         if (performance.now() > sendBy) return giveUp();
         clearTimeout(timer);
         timer = setTimeout(giveUp, silenceMaxMs);
-        if (ageFrom !== undefined) {
-          request.setHeader("anser-repeat-age-ms", `${Math.ceil(performance.now() - ageFrom)}`);
-        }
+        if (firstAttempt) request.setHeader("anser-first-sent-at-ms", `${firstAttempt.stamp()}`);
         isSent = true;
         request.end(body);
       };

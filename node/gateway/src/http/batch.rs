@@ -26,7 +26,7 @@ use super::call::ApiCall;
 use super::expiry::EXPIRES_AT;
 use super::json_text::JsonBody;
 use super::keys::{CONTEXT, idempotency_header};
-use super::openapi::{BatchIdempotencyHeader, KeyspacePath, RepeatAgeHeader, RequestOptions};
+use super::openapi::{AttemptHeader, AttemptOption, BatchIdempotencyHeader, KeyspacePath, RequestOptions};
 use super::problem::Problem;
 use crate::cause::Cause;
 use crate::store::Scope;
@@ -54,7 +54,7 @@ const BODY_BYTES_MAX: usize = 16 << 20;
     post,
     path = "/v1/batch/{keyspace}",
     tag = "batches",
-    params(KeyspacePath, RequestOptions, BatchIdempotencyHeader, RepeatAgeHeader),
+    params(KeyspacePath, RequestOptions, BatchIdempotencyHeader, AttemptOption, AttemptHeader),
     request_body(content = BatchJson, content_type = "application/json"),
     responses(
         (status = 200, description = "The batch has run. Check the status of each result.", body = ResultsJson),

@@ -4,6 +4,7 @@
 //! certificate, never by an earlier request, since a proxy may send several users' requests on one
 //! connection.
 
+use super::attempts::attempt_of;
 use super::buffers::Buffers;
 use super::config::ApiConfig;
 use super::meter::ApiMeter;
@@ -12,7 +13,7 @@ use super::query::{Query, decode};
 use super::stale_input;
 use crate::auth::Caller;
 use crate::cause::Cause;
-use crate::store::{RepeatedAttempt, Scope, Store, StoreError};
+use crate::store::{Scope, Store, StoreError};
 use anser_model::ring::Permission;
 use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::drivers::retry::TIMEOUT_MAX;
@@ -26,8 +27,6 @@ use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
 
 pub(super) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// The age of a repeat's first attempt. It is not a time, so that the client's clock does not matter.
-static REPEAT_AGE: HeaderName = HeaderName::from_static("anser-repeat-age-ms");
 
 /// The API on one thread. Its buffers and its meter belong to the whole node.
 pub(super) struct HttpApi {
@@ -70,14 +69,7 @@ impl ApiCall {
     pub async fn begin(session: HttpSession, request: Request) -> Result<ApiCall, Problem> {
         let (head, body) = request.into_parts();
         let store = session.api.store.clone();
-        // Before any wait, which the age would not include.
-        let (first_attempt, arrived_ms) = match repeat_age_ms(&head.headers)? {
-            None => (None, None),
-            Some(0) => (None, Some(store.now_ms())),
-            Some(age_ms) => {
-                (Some(RepeatedAttempt { sent_at_ms: store.now_ms().saturating_sub(age_ms) }), None)
-            }
-        };
+        let arrived_ms = store.now_ms();
         let last_stall = store.sockets().detector().last_end();
         let caller = session.authenticate(&head.headers).await?;
         // A password may have waited for its verification.
@@ -103,7 +95,8 @@ impl ApiCall {
         let mut query = Query::parse(head.uri.query().unwrap_or_default())?;
         let level = query.parsed("consistency", str::parse::<Level>)?;
         let timeout = query.duration("timeout", TIMEOUT_MAX)?;
-        let scope = Scope { store, caller, keyspace, level, timeout, first_attempt, arrived_ms };
+        let attempt = attempt_of(&mut query, &head.headers, &keyspace, arrived_ms)?;
+        let scope = Scope { store, caller, keyspace, level, timeout, attempt };
         Ok(ApiCall { api: session.api, scope, query, headers: head.headers, body, key })
     }
 
@@ -132,18 +125,6 @@ impl HttpSession {
         let caller = Box::pin(self.api.store.log_in(name, password)).await?;
         caller.ok_or_else(|| refusal("the name or the password is wrong, or the name is revoked"))
     }
-}
-
-/// The age of the first attempt, if the request gives one. That attempt itself has the age 0.
-fn repeat_age_ms(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
-    let Some(text) = single_header(headers, &REPEAT_AGE)? else { return Ok(None) };
-    let Ok(age_ms) = text.parse::<u64>() else {
-        return Err(Problem::invalid("Anser-Repeat-Age-Ms: expected a whole number of milliseconds"));
-    };
-    if !headers.contains_key(&IDEMPOTENCY_KEY) {
-        return Err(Problem::invalid("Anser-Repeat-Age-Ms: also send the first attempt's Idempotency-Key"));
-    }
-    Ok(Some(age_ms))
 }
 
 /// The value of a header that may appear once.

@@ -8,8 +8,8 @@ use super::expiry::{EXPIRES_AT, RequestedExpiry};
 use super::json_text::JsonBody;
 use super::json_writer::{JsonWriter, value_bytes};
 use super::openapi::{
-    ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption, IdempotencyHeader, KeyPath, RawValue,
-    RepeatAgeHeader, RequestOptions,
+    AttemptHeader, AttemptOption, ConditionHeaders, ContextHeader, ExpiryHeader, ExpiryOption,
+    IdempotencyHeader, KeyPath, RawValue, RequestOptions,
 };
 use super::problem::Problem;
 use crate::cause::Cause;
@@ -144,7 +144,7 @@ fn found_body(
     tag = "keys",
     params(
         KeyPath, RequestOptions, ExpiryOption, ExpiryHeader, ContextHeader, ConditionHeaders, IdempotencyHeader,
-        RepeatAgeHeader,
+        AttemptOption, AttemptHeader,
     ),
     request_body(content = RawValue, content_type = "application/octet-stream"),
     responses(
@@ -186,7 +186,7 @@ pub(super) async fn put_key(mut call: ApiCall) -> Result<Response, Problem> {
     delete,
     path = "/v1/kv/{keyspace}/{key}",
     tag = "keys",
-    params(KeyPath, RequestOptions, ContextHeader, ConditionHeaders, IdempotencyHeader, RepeatAgeHeader),
+    params(KeyPath, RequestOptions, ContextHeader, ConditionHeaders, IdempotencyHeader, AttemptOption, AttemptHeader),
     responses(
         (status = 200, description = "The delete met its consistency level.", body = WrittenJson),
         (status = 409, description = "The key has too many siblings."),

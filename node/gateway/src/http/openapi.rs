@@ -94,13 +94,21 @@ pub(super) struct BatchIdempotencyHeader {
 }
 
 #[derive(IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct AttemptOption {
+    /// With `Idempotency-Key` and `Anser-First-Sent-At-Ms`: `first`, or `repeat` after an unknown outcome. A
+    /// linearizable keyspace then applies at most one of the attempts. If a key may have forgotten another
+    /// attempt, the write gets status 504.
+    #[param(pattern = "^(first|repeat)$")]
+    attempt: Option<String>,
+}
+
+#[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
-pub(super) struct RepeatAgeHeader {
-    /// In a repeat with `Idempotency-Key`: the milliseconds since the first attempt was sent. If a key of a
-    /// linearizable keyspace may have forgotten that attempt, the write gets status 504 instead of being
-    /// applied again. Send 0 with the first attempt, so that it cannot follow its repeat.
-    #[param(rename = "Anser-Repeat-Age-Ms", nullable = false)]
-    repeat_age_ms: Option<u64>,
+pub(super) struct AttemptHeader {
+    /// With `attempt`: the Unix time in milliseconds at which the first attempt was sent, by the nodes' clock.
+    #[param(rename = "Anser-First-Sent-At-Ms", nullable = false)]
+    first_sent_at_ms: Option<u64>,
 }
 
 #[derive(IntoParams)]

@@ -33,6 +33,9 @@ pub(super) struct Problem {
     /// The position of the operation that has failed a whole batch, from 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<u32>,
+    /// After a refusal of `Anser-First-Sent-At-Ms`, the Unix time in milliseconds at which the request arrived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    arrived_at_ms: Option<u64>,
 }
 
 impl Problem {
@@ -46,6 +49,7 @@ impl Problem {
             detail: detail.to_string(),
             revision: None,
             operation: None,
+            arrived_at_ms: None,
         }
     }
 
@@ -72,6 +76,13 @@ impl Problem {
     pub fn condition_failed(current: Option<Revision>) -> Problem {
         let revision = current.map(|revision| revision.to_string());
         Problem { revision, ..Problem::new(Cause::ConditionFailed, Mismatch(current)) }
+    }
+
+    /// The time of an attempt does not fit its arrival.
+    pub fn wrong_time(arrived_at_ms: u64) -> Problem {
+        let detail = "the request was delayed, or the client's clock differs from this node's; it had no \
+                      effect; correct Anser-First-Sent-At-Ms by `arrived_at_ms`";
+        Problem { arrived_at_ms: Some(arrived_at_ms), ..Problem::new(Cause::BadClock, detail) }
     }
 
     /// This problem of an operation, as that of its whole batch.

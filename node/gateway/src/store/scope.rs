@@ -4,7 +4,7 @@ mod idempotency;
 mod ordered_write;
 mod repeat;
 
-pub use repeat::RepeatedAttempt;
+pub use repeat::DatedAttempt;
 
 use super::delivery::StoreDelivery;
 use super::large_reads::{self, KeyReads};
@@ -49,10 +49,8 @@ pub struct Scope {
     pub level: Option<Level>,
     /// The time limit of each request; `None` for the default.
     pub timeout: Option<Duration>,
-    /// If the caller repeats its writes: the time of their first attempt.
-    pub first_attempt: Option<RepeatedAttempt>,
-    /// If the caller announces such repeats: the Unix time at which its first attempt reached this node.
-    pub arrived_ms: Option<u64>,
+    /// Set if the caller may send its writes to several nodes.
+    pub attempt: Option<DatedAttempt>,
 }
 
 /// A put or a delete.
@@ -95,8 +93,7 @@ impl Scope {
             keyspace: keyspace.clone(),
             level: None,
             timeout: None,
-            first_attempt: None,
-            arrived_ms: None,
+            attempt: None,
         }
     }
 
@@ -144,7 +141,7 @@ impl Scope {
     pub async fn put(&self, write: &Write, context: &ContextArg) -> Result<PutReply, StoreError> {
         let shared_id = request_id(self, write, Precondition::Context(context));
         let may_repeat = shared_id.is_some() && self.keyspace.is_linearizable;
-        if may_repeat && self.first_attempt.is_some() {
+        if may_repeat && self.repeat().is_some() {
             // Boxed, so that it does not enlarge the future of every write.
             return Box::pin(self.repeat_put(write, context, shared_id)).await;
         }
@@ -153,7 +150,7 @@ impl Scope {
                 keyspace: self.keyspace.name.clone(),
                 key: write.key.clone(),
                 rid: shared_id.unwrap_or(rid),
-                issued: if may_repeat { self.limit_to_arrival(issued) } else { issued },
+                issued: if may_repeat { self.clamp_to_period(issued) } else { issued },
                 expires: write.expires_at_ms,
                 body: write.body.clone(),
                 context: context.clone(),
@@ -186,13 +183,13 @@ impl Scope {
         condition: Condition,
         shared_id: Option<RequestId>,
     ) -> Result<ExecuteReply, StoreError> {
-        if let Some(first_attempt) = self.first_attempt.filter(|_| shared_id.is_some()) {
+        if let Some(repeat) = self.repeat().filter(|_| shared_id.is_some()) {
             // Boxed, so that it does not enlarge the future of every write.
-            return Box::pin(self.repeat_write(write, condition, shared_id, first_attempt)).await;
+            return Box::pin(self.repeat_write(write, condition, shared_id, repeat)).await;
         }
         let date = |request: &mut Request| {
             if shared_id.is_some() {
-                request.issued = self.limit_to_arrival(request.issued);
+                request.issued = self.clamp_to_period(request.issued);
             }
         };
         self.send_write(write, condition, shared_id, date).await

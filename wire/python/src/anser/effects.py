@@ -1,6 +1,5 @@
 """The I/O that an operation asks of its client. An operation is a generator, which is sent each result."""
 
-import math
 import time
 from collections.abc import Generator
 from dataclasses import dataclass
@@ -13,6 +12,21 @@ R = TypeVar("R")
 IO_ERRORS = (httpx.RequestError, OSError)
 
 
+@dataclass
+class FirstAttempt:
+    """The time that all attempts of a write carry."""
+
+    # The estimate of how far the nodes' clock is ahead of this machine's.
+    clock_offset_ms: int
+    # The Unix time by that estimate, once the attempt has left.
+    sent_at_ms: int | None = None
+
+    def stamp(self) -> int:
+        if self.sent_at_ms is None:
+            self.sent_at_ms = time.time_ns() // 1_000_000 + self.clock_offset_ms
+        return self.sent_at_ms
+
+
 @dataclass(frozen=True)
 class Send:
     """Closes the previous response. The result is the next one, or one of the `IO_ERRORS`."""
@@ -22,20 +36,19 @@ class Send:
     is_stream: bool
     # The latest `time.monotonic()` at which the request may leave.
     send_by: float
-    # For the repeat of a write, the `time.monotonic()` from which its age counts.
-    age_from: float | None
+    # Set for a write that may be repeated.
+    first_attempt: FirstAttempt | None
 
     def trace(self, event: str, details: dict[str, Any]) -> None:
         """A hook of httpx, for the checks and headers that depend on the time at which the request leaves."""
         if not event.endswith("send_request_headers.started"):
             return
-        now = time.monotonic()
         # The limits of httpx cover neither a DNS lookup nor the sum of the steps.
-        if now > self.send_by:
+        if time.monotonic() > self.send_by:
             raise httpx.ConnectTimeout("connecting took too long")
-        if self.age_from is not None:
-            age_ms = math.ceil((now - self.age_from) * 1000)
-            details["request"].headers.append((b"Anser-Repeat-Age-Ms", str(age_ms).encode()))
+        if self.first_attempt is not None:
+            sent_at_ms = self.first_attempt.stamp()
+            details["request"].headers.append((b"Anser-First-Sent-At-Ms", str(sent_at_ms).encode()))
 
     async def trace_async(self, event: str, details: dict[str, Any]) -> None:
         self.trace(event, details)

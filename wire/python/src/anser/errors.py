@@ -19,6 +19,8 @@ class AnserError(Exception):
         self.revision: str | None = problem.get("revision")
         # The position of the operation that has failed a whole batch.
         self.operation: int | None = problem.get("operation")
+        # The node's Unix time, if it has refused the time of the request.
+        self.arrived_at_ms: int | None = problem.get("arrived_at_ms")
 
 
 class Failed(AnserError):

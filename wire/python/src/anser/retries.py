@@ -1,7 +1,7 @@
 """Failover and retries.
 
 Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
-A repeat gives the age of that attempt, so that a key that has forgotten it refuses the repeat.
+A repeat carries the time of that attempt, so that a linearizable key applies at most one of them.
 """
 
 import math
@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 import httpx
 
-from .effects import Pause, Send, Steps
+from .effects import FirstAttempt, Pause, Send, Steps
 from .errors import (
     TYPE_PREFIX,
     AnserError,
@@ -41,6 +41,8 @@ UPLOAD_S_PER_BYTE = 0.25 / 2**20
 AVOID_FAILED_NODE_S = 30.0
 # A node may wait for a feed's replica long after that has returned. So many such waits do not count.
 EXCUSED_WAITS_MAX = 3
+# So many refusals of a write's time do not count as failures. They correct the estimate of the nodes' clock.
+CLOCK_CORRECTIONS_MAX = 3
 PAUSE_FIRST_S = 0.02
 PAUSE_DOUBLINGS_MAX = 6
 # Each watch holds a connection. Idle ones expire long before the node closes them.
@@ -88,6 +90,7 @@ class Nodes:
         self._timeout_s = TIMEOUT_DEFAULT_S if timeout_s is None else timeout_s
         self._has_own_timeout = timeout_s is not None
         self._retry_for_s = retry_for_s
+        self._clock_offset_ms = 0
         self.is_closed = False
 
     def avoid(self, url: str) -> None:
@@ -100,15 +103,17 @@ class Nodes:
     def send(self, call: Call) -> Steps[Reply]:
         """Returns a successful response, or that of a missing key."""
         headers = {**self._headers, **call.headers}
-        if call.is_write and call.is_repeatable:
+        may_repeat = call.is_write and call.is_repeatable
+        if may_repeat:
             headers["Idempotency-Key"] = str(uuid.uuid4())
         first_started = time.monotonic()
         repeat_until = math.inf
-        age_from: float | None = None
+        first_attempt = None
         doubt = None
         untried = self._by_preference()
         failures = 0
         excused_waits = 0
+        clock_corrections = 0
         while True:
             started = time.monotonic()
             left_s = repeat_until - started
@@ -117,18 +122,26 @@ class Nodes:
             if self.is_closed:
                 raise doubt or Failed("the client is closed")
             url = untried.pop(0)
-            outcome = yield self._attempt(url, call, headers, left_s, age_from)
+            if may_repeat and doubt is None:
+                first_attempt = FirstAttempt(self._clock_offset_ms)
+            outcome = yield self._attempt(url, call, headers, left_s, first_attempt)
             error = _error_of(outcome, url, call)
             if error is None:
                 return Reply(outcome, url, doubt)
             if not isinstance(error, Unavailable | UnknownOutcome):
                 raise doubt or error
+            if first_attempt and doubt is None and error.arrived_at_ms is not None:
+                delay_ms = error.arrived_at_ms - first_attempt.stamp()
+                self._clock_offset_ms = first_attempt.clock_offset_ms + delay_ms
+                clock_corrections += 1
+                if clock_corrections <= CLOCK_CORRECTIONS_MAX:
+                    untried.insert(0, url)
+                    continue
             self.avoid(url)
             if isinstance(error, UnknownOutcome) and doubt is None:
                 if not call.is_repeatable:
                     raise error
                 doubt = error
-                age_from = started
                 repeat_until = started + REPEAT_WITHIN_S
             failures += 1
             waited_s = time.monotonic() - started
@@ -146,7 +159,7 @@ class Nodes:
         return sorted(self._failed_at, key=lambda url: max(self._failed_at[url], forgotten))
 
     def _attempt(
-        self, url: str, call: Call, headers: Mapping[str, str], left_s: float, age_from: float | None
+        self, url: str, call: Call, headers: Mapping[str, str], left_s: float, first: FirstAttempt | None
     ) -> Send:
         """Connecting and the node's work together fit into `left_s`."""
         wanted_s = max(self._timeout_s, call.timeout_min_s) + len(call.body) * UPLOAD_S_PER_BYTE
@@ -159,9 +172,8 @@ class Nodes:
             limits.read = HANDOVER_WAIT_S
         else:
             parameters["timeout"] = duration(timeout_s)
-        if call.is_write and call.is_repeatable and age_from is None:
-            # It keeps this attempt from following a repeat, however long it waits at its node.
-            headers = {**headers, "Anser-Repeat-Age-Ms": "0"}
+        if first is not None:
+            parameters["attempt"] = "first" if first.sent_at_ms is None else "repeat"
         query = urlencode(parameters, errors="surrogateescape")
         request = httpx.Request(
             call.method,
@@ -170,7 +182,7 @@ class Nodes:
             content=call.body,
             extensions={"timeout": limits.as_dict()},
         )
-        return Send(request, call.is_stream, send_by=time.monotonic() + left_s - timeout_s, age_from=age_from)
+        return Send(request, call.is_stream, send_by=time.monotonic() + left_s - timeout_s, first_attempt=first)
 
 
 def backoff(failures: int) -> Pause:

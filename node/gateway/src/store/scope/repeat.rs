@@ -1,8 +1,11 @@
-//! The repeat of a linearizable write whose first attempt went to any node, at a time that the client gives.
+//! The attempts of a linearizable write that its client may send to several nodes.
 //!
-//! That attempt's timestamp is only known to lie in a period. Invariant (I-33): a register checks the repeat
+//! All attempts carry the time at which the first was sent, and that time defines a period. Invariant (I-33):
+//! the first attempt's timestamp lies in the period, however late it arrives. A register checks a repeat
 //! against the start of the period, and records it under the end. Whichever attempt it applies, it thus
-//! recognizes or refuses all others.
+//! recognizes or refuses all others. The client's clock decides only whether an attempt can succeed.
+//!
+//! Not one timestamp for all attempts: a busy key refuses one that is a few milliseconds old.
 
 #[cfg(test)]
 mod tests;
@@ -20,40 +23,54 @@ use anser_proto::types::condition::condition_of;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-/// Covers the requests' ways to their nodes, and the difference between the nodes' clocks.
+/// Half the length of the period.
 const MARGIN_MS: u64 = 1000;
-/// The part of that margin by which a first attempt's timestamp may follow its arrival. A busy key refuses
-/// old timestamps, so a write that has waited for admission needs some.
-const WAIT_MARGIN_MS: u64 = 500;
+/// The most by which a first attempt's time may differ from its arrival. The rest of the margin is for its
+/// wait for admission.
+const CLOCK_ERROR_MAX_MS: u64 = 500;
 
-/// The first attempt of a write that its client now repeats.
+/// One of the attempts of a write.
 #[derive(Clone, Copy, Debug)]
-pub struct RepeatedAttempt {
-    /// When the client began to send it, as Unix time by this node's clock.
-    pub sent_at_ms: u64,
+pub struct DatedAttempt {
+    /// Whether an earlier attempt may have been applied.
+    pub is_repeat: bool,
+    /// When the client sent the first attempt, as Unix time by its estimate of the nodes' clock.
+    pub first_sent_ms: u64,
 }
 
-impl RepeatedAttempt {
-    /// The time until the end of its period. A repeat that was recorded under a future time would make its
-    /// key refuse the writes of other clients, once it is evicted.
-    fn time_until_latest(self, now_ms: u64) -> Duration {
-        Duration::from_millis(self.sent_at_ms.saturating_add(MARGIN_MS).saturating_sub(now_ms).min(MARGIN_MS))
+impl DatedAttempt {
+    /// Whether its time is plausible for an attempt that has arrived at `arrived_ms`.
+    pub(crate) fn fits_arrival(self, arrived_ms: u64) -> bool {
+        let is_ahead = self.first_sent_ms > arrived_ms + CLOCK_ERROR_MAX_MS;
+        let is_behind = self.first_sent_ms < arrived_ms.saturating_sub(CLOCK_ERROR_MAX_MS);
+        !is_ahead && (self.is_repeat || !is_behind)
     }
 
-    /// Makes a request the repeat of this attempt.
+    fn period_start_ms(self) -> u64 {
+        self.first_sent_ms.saturating_sub(MARGIN_MS)
+    }
+
+    fn period_end_ms(self) -> u64 {
+        self.first_sent_ms + MARGIN_MS
+    }
+
+    /// Makes a request a repeat.
     fn mark(self, request: &mut Request) {
-        let earliest = Hlc::from_ms(self.sent_at_ms.saturating_sub(MARGIN_MS));
-        let latest = Hlc::from_ms(self.sent_at_ms.saturating_add(MARGIN_MS));
-        request.issued = request.issued.min(earliest);
-        request.extension.get_or_insert_default().first_issued_max = Some(latest);
+        request.issued = request.issued.min(Hlc::from_ms(self.period_start_ms()));
+        request.extension.get_or_insert_default().first_issued_max = Some(Hlc::from_ms(self.period_end_ms()));
     }
 }
 
 impl Scope {
-    /// Keeps the timestamp of a write within the period that a repeat assumes, however long the write has
-    /// waited at this node.
-    pub(super) fn limit_to_arrival(&self, issued: Hlc) -> Hlc {
-        self.arrived_ms.map_or(issued, |arrived_ms| issued.min(Hlc::from_ms(arrived_ms + WAIT_MARGIN_MS)))
+    /// The attempt, if the caller repeats its writes.
+    pub(super) fn repeat(&self) -> Option<DatedAttempt> {
+        self.attempt.filter(|attempt| attempt.is_repeat)
+    }
+
+    /// Keeps the timestamp of a first attempt within its period.
+    pub(super) fn clamp_to_period(&self, issued: Hlc) -> Hlc {
+        let Some(attempt) = self.attempt else { return issued };
+        issued.clamp(Hlc::from_ms(attempt.period_start_ms() + 1), Hlc::from_ms(attempt.period_end_ms() - 1))
     }
 
     /// Returns the result of the first attempt, or else applies the write.
@@ -62,9 +79,12 @@ impl Scope {
         write: &Write,
         condition: Condition,
         shared_id: Option<RequestId>,
-        first_attempt: RepeatedAttempt,
+        repeat: DatedAttempt,
     ) -> Result<ExecuteReply, StoreError> {
-        let wait = first_attempt.time_until_latest(self.store.now_ms());
+        // A repeat that was recorded under a future time would make its key refuse the writes of other
+        // clients, once it is evicted.
+        let wait_ms = repeat.period_end_ms().saturating_sub(self.store.now_ms());
+        let wait = Duration::from_millis(wait_ms.min(MARGIN_MS + CLOCK_ERROR_MAX_MS));
         if !wait.is_zero() {
             let apply_at = Instant::now() + wait;
             // A busy key would forget the result during the wait. No register applies this timestamp.
@@ -75,7 +95,7 @@ impl Scope {
             }
             sleep_until(apply_at).await;
         }
-        self.send_write(write, condition, shared_id, |request| first_attempt.mark(request)).await
+        self.send_write(write, condition, shared_id, |request| repeat.mark(request)).await
     }
 
     /// Repeats a put as the command that a coordinator would make of it, since a put has no extension.

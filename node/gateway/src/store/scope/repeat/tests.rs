@@ -107,7 +107,7 @@ fn after_delayed_attempt(test: impl AsyncFnOnce(&RefCell<Replica>, &Scope, &Writ
                 idempotency_key: Some("i".into()),
             };
             assert!(scope.put_if(&write, Condition::None).await.unwrap_err().is_unknown());
-            scope.first_attempt = Some(RepeatedAttempt { sent_at_ms: WALL_MS });
+            scope.attempt = Some(DatedAttempt { is_repeat: true, first_sent_ms: WALL_MS });
             test(&replica, &scope, &write).await;
         },
     );
@@ -138,28 +138,60 @@ fn first_attempt_does_not_follow_a_repeat_of_any_age() {
     }
 }
 
+fn with_attempt(scope: &Scope, is_repeat: bool, first_sent_ms: u64) -> Scope {
+    Scope { attempt: Some(DatedAttempt { is_repeat, first_sent_ms }), ..scope.clone() }
+}
+
 #[test]
-fn first_attempt_that_has_waited_at_its_node_does_not_follow_an_evicted_repeat() {
+fn late_first_attempt_does_not_follow_an_evicted_repeat() {
     after_delayed_attempt(async |replica, scope, write| {
-        let sent_at_ms = WALL_MS - 5000;
-        let repeat = Scope { first_attempt: Some(RepeatedAttempt { sent_at_ms }), ..scope.clone() };
-        let first = Scope { first_attempt: None, arrived_ms: Some(sent_at_ms), ..scope.clone() };
-        replica.borrow_mut().behind_ms = 3000;
-        repeat.put_if(write, Condition::None).await.unwrap();
+        let first_sent_ms = WALL_MS - 5000;
+        // The repeat is recorded under the end of its period.
+        replica.borrow_mut().behind_ms = 5000 - MARGIN_MS;
+        with_attempt(scope, true, first_sent_ms).put_if(write, Condition::None).await.unwrap();
         (0..RECENT_MAX as u64).for_each(|seq| replica.borrow_mut().delete(seq));
         replica.borrow_mut().behind_ms = 0;
+        let first = with_attempt(scope, false, first_sent_ms);
         assert!(first.put_if(write, Condition::None).await.unwrap_err().is_unknown());
         assert_eq!(replica.borrow().register.entry(), None);
     });
 }
 
 #[test]
+fn repeat_does_not_follow_a_first_attempt_at_a_node_whose_clock_has_stepped_back() {
+    after_delayed_attempt(async |replica, scope, write| {
+        let first_sent_ms = WALL_MS + MARGIN_MS + 500;
+        with_attempt(scope, false, first_sent_ms).put_if(write, Condition::None).await.unwrap();
+        (0..RECENT_MAX as u64).for_each(|seq| replica.borrow_mut().delete(seq));
+        let mut request = replica.borrow_mut().delayed.take().unwrap();
+        request.issued = Hlc::from_ms(first_sent_ms);
+        DatedAttempt { is_repeat: true, first_sent_ms }.mark(&mut request);
+        let verdict = replica.borrow_mut().propose(request);
+        assert_eq!(replica.borrow().register.entry(), None, "{verdict:?}");
+    });
+}
+
+#[test]
+fn only_a_repeat_may_be_old_and_no_attempt_may_be_ahead() {
+    for (first_sent_ms, fits_as_first, fits_as_repeat) in [
+        (0, false, true),
+        (WALL_MS - 501, false, true),
+        (WALL_MS - 500, true, true),
+        (WALL_MS + 500, true, true),
+        (WALL_MS + 501, false, false),
+        (u64::MAX, false, false),
+    ] {
+        let fits = |is_repeat| DatedAttempt { is_repeat, first_sent_ms }.fits_arrival(WALL_MS);
+        assert_eq!([fits(false), fits(true)], [fits_as_first, fits_as_repeat], "{first_sent_ms}");
+    }
+}
+
+#[test]
 fn early_repeat_waits_for_the_time_under_which_it_is_recorded() {
     for (age_ms, wait_ms) in [(20, 980), (1500, 0)] {
         after_delayed_attempt(async |_, scope, write| {
-            let first_attempt = Some(RepeatedAttempt { sent_at_ms: WALL_MS - age_ms });
             let sent = tokio::time::Instant::now();
-            Scope { first_attempt, ..scope.clone() }.put_if(write, Condition::None).await.unwrap();
+            with_attempt(scope, true, WALL_MS - age_ms).put_if(write, Condition::None).await.unwrap();
             assert!((wait_ms..wait_ms + 20).contains(&sent.elapsed().as_millis()), "{:?}", sent.elapsed());
         });
     }
