@@ -8,6 +8,8 @@ TASKS = range(1000)
 # A blocked worker is disconnected after 8 s.
 OUTAGES_S = [8, 20, 8, 20]
 TASKS_BETWEEN_OUTAGES = 100
+# It outlasts the wait of a worker's commands.
+IDLE_OUTAGE_S = 180
 
 
 def check():
@@ -19,8 +21,7 @@ def check():
             harness.pause([1, 2], seconds)
             assert worker.poll() is None, "the worker has exited"
         queues.wait_for_count(len(TASKS))
-        # An idle worker survives too.
-        harness.pause([1, 2], max(OUTAGES_S))
+        harness.pause([1, 2], IDLE_OUTAGE_S)
         last_tasks = range(TASKS.stop, TASKS.stop + TASKS_BETWEEN_OUTAGES)
         enqueue(last_tasks)
         harness.wait_completed(last_tasks)

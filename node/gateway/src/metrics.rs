@@ -47,7 +47,7 @@ pub enum CloseReason {
     Gap,
     /// Its commands waited while the process did not run.
     Stall,
-    /// Its blocking command got no result from the replicas.
+    /// Its blocking command, or another command of a worker, got no result from the replicas.
     Unavailable,
     /// Its client uses Sentinel, and this node can no longer serve it.
     Failover,

@@ -31,7 +31,7 @@ use crate::redis::session::Session;
 use crate::redis::session::clients::ClientMemory;
 use crate::stalls::InputWatch;
 use crate::store::WaitingClient;
-use anser_resp::{ErrorReply, Frame};
+use anser_resp::{ErrorClass, ErrorReply, Frame};
 use departure::Departure;
 use dispatch::{CommandDispatcher, Dispatched};
 use encoding::Encoding;
@@ -336,7 +336,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             }
             if let Frame::Error(error) = &due.frame {
                 let neighbours = self.neighbours(cx);
-                if self.must_close_instead(neighbours) {
+                if self.must_close_instead(error, neighbours) {
                     self.close_for_outage(error);
                     continue;
                 }
@@ -366,18 +366,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     }
 
     /// Whether the connection closes instead of sending the next reply, which is an error. Workers exit on an
-    /// error of their blocking command, but reconnect. Their libraries may then resend the whole pipeline, so
-    /// that must have no other write.
-    fn must_close_instead(&self, neighbours: Neighbours) -> bool {
-        let is_only_write = self.session.writes_before_outage.take() == Some(self.answered_writes);
+    /// error, but reconnect. Their libraries may then resend the whole pipeline, so that must have no write
+    /// but a blocking command.
+    fn must_close_instead(&self, error: &ErrorReply, neighbours: Neighbours) -> bool {
+        let is_only_blocking_write = self.session.writes_before_outage.take() == Some(self.answered_writes);
+        let is_worker_failure = error.class == ErrorClass::Unavailable
+            && !neighbours.pipeline_has_written
+            && self.session.has_ended_worker_wait();
         let will_reconnect = !self.session.ending.is_cancelled()
             || matches!(self.closing, Some(CloseReason::Failover | CloseReason::Shutdown));
-        is_only_write && !neighbours.is_followed && will_reconnect
+        (is_only_blocking_write || is_worker_failure) && !neighbours.is_followed && will_reconnect
     }
 
     #[cold]
     fn close_for_outage(&mut self, error: &ErrorReply) {
-        const WHY: &str = "its blocking command got no result";
+        const WHY: &str = "a command of a worker got no result";
         if let Some(suppressed) = self.session.service.warnings.admit(WHY) {
             let address = self.session.client.address;
             tracing::warn!(

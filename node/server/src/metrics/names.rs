@@ -234,7 +234,7 @@ const COUNTERS: &[(&str, &str)] = &[
         "Closed Redis connections, by reason: client; protocol for malformed input; buffers for unread \
          replies or too much input; access for a missing or lost login; handshake for TLS failures; \
          failover for a client of Sentinel; gap for a subscriber that may have missed messages; stall for \
-         commands that waited through a stall; unavailable for a blocking pop without a result, unless a \
+         commands that waited through a stall; unavailable for a worker's command without a result, unless a \
          shutdown or failover ends it; shutdown, also at the start of a decommission",
     ),
     ("anser_redis_connections_rejected_total", "Redis connections rejected at the connection limit"),

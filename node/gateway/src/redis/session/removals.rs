@@ -14,7 +14,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A write follows a removal if it arrives within this time.
-const MEMORY: Duration = Duration::from_secs(2);
+const SEQUEL_DELAY_MAX: Duration = Duration::from_secs(2);
 
 /// The removals of one connection.
 #[derive(Default)]
@@ -101,7 +101,7 @@ impl Session {
     }
 
     fn remember_removal(&self) {
-        self.removals.until.set(Some(Instant::now() + MEMORY));
+        self.removals.until.set(Some(Instant::now() + SEQUEL_DELAY_MAX));
     }
 
     /// Whether a write whose usual latest start is `start_by` has arrived soon after a removal.

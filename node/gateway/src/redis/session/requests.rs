@@ -1,7 +1,7 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
 use super::removals::{Sequel, is_push, takes_job};
-use super::workers::{WorkerScope, is_safe_to_resend};
+use super::workers::is_safe_to_resend;
 use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
@@ -148,7 +148,7 @@ impl Session {
         let is_of_worker = request.is_write
             && request.keyspace.is_linearizable
             && commands.iter().all(is_safe_to_resend)
-            && self.waits_as_worker(WorkerScope::Host);
+            && self.is_on_worker_host();
         Persistence {
             has_client: persistence.has_client.or(Some(has_client)),
             presence: Some(presence),

@@ -2,7 +2,8 @@
 //!
 //! The workers of RQ and Celery exit on an error reply, whereas they outwait a Redis that is slow to answer.
 //! Their commands therefore [outwait an outage](crate::redis::outages). A worker has several connections and
-//! processes, of which only one blocks for jobs, so its address identifies it.
+//! processes, of which only one blocks for jobs, so its address identifies it. Where a command cannot wait any
+//! longer, its connection closes, as it would with a Redis that is down.
 //!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
@@ -21,7 +22,7 @@ use tokio::time::Instant;
 /// Beyond this many hosts, those without a connection are forgotten early.
 const HOSTS_MAX: usize = 16_384;
 /// A worker records its job within this time after the pop, even on a busy machine.
-const POP_MEMORY: Duration = Duration::from_secs(10);
+const JOB_RECORD_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Failures of a connection belong to one outage if they are less than this apart.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
 
@@ -59,6 +60,12 @@ pub(super) struct SessionWorker {
 struct OutageTimes {
     first_failure: Instant,
     last_failure: Instant,
+}
+
+impl OutageTimes {
+    fn end(self) -> Instant {
+        self.first_failure + DELAY_WAIT_MAX
+    }
 }
 
 /// The connections on which a command waits for its worker's sake. Other programs may share the worker's
@@ -118,32 +125,50 @@ impl Session {
     /// Whether a block whose usual latest start is `start_by` has arrived soon after a pop by its host.
     pub(super) fn follows_pop_of_host(&self, start_by: Instant) -> bool {
         let last_pop = self.with_host_state(|state| state.last_pop).flatten();
-        last_pop.is_some_and(|popped| start_by < popped + POP_MEMORY + self.store().config().wait_max)
+        last_pop
+            .is_some_and(|popped| start_by < popped + JOB_RECORD_DELAY_MAX + self.store().config().wait_max)
     }
 
     /// Whether the client is a worker that is known to wait, and for which waiting is better than an error.
+    /// A client of Sentinel may find another master. But RQ exits if its connection closes during a job.
     pub(crate) fn waits_as_worker(&self, scope: WorkerScope) -> bool {
+        let has_blocked = self.worker.blocked.borrow().is_some();
         let is_in_scope = match scope {
             WorkerScope::Nothing => false,
-            WorkerScope::BlockedConnections => self.worker.blocked.borrow().is_some(),
-            WorkerScope::Host => true,
+            WorkerScope::BlockedConnections => has_blocked,
+            WorkerScope::Host => has_blocked || !self.would_move_after_error(),
         };
+        is_in_scope && self.is_on_worker_host()
+    }
+
+    /// Whether the client is known to wait, and may be a part of a worker.
+    pub(crate) fn is_on_worker_host(&self) -> bool {
         let is_remembered =
             |state: &mut HostState| state.connections > 0 || Instant::now() < state.remembered_until;
-        is_in_scope
-            && self.is_known_connected()
-            && self.with_host_state(is_remembered).unwrap_or(false)
-            && !self.would_move_after_error()
+        self.is_known_connected() && self.with_host_state(is_remembered).unwrap_or(false)
+    }
+
+    /// Whether a command has failed because its worker waits no longer. The connection should then close.
+    pub(crate) fn has_ended_worker_wait(&self) -> bool {
+        let has_expired =
+            self.current_outage().is_some_and(|outage| Instant::now() + OUTAGE_GAP >= outage.end());
+        (has_expired || self.would_move_after_error()) && self.is_on_worker_host()
     }
 
     /// Records a worker's failure, and returns the end of its wait. The commands of a pipeline fail one after
     /// another, so they share that end.
     pub(crate) fn record_worker_failure(&self) -> Instant {
         let now = Instant::now();
-        let running = self.worker.outage.get().filter(|outage| now < outage.last_failure + OUTAGE_GAP);
-        let first_failure = running.map_or(now, |outage| outage.first_failure);
-        self.worker.outage.set(Some(OutageTimes { first_failure, last_failure: now }));
-        first_failure + DELAY_WAIT_MAX
+        let first_failure = self.current_outage().map_or(now, |outage| outage.first_failure);
+        let outage = OutageTimes { first_failure, last_failure: now };
+        self.worker.outage.set(Some(outage));
+        // The worker cannot block for a job again before the outage ends, however long that takes.
+        self.with_host_state(|state| state.remembered_until = now + DELAY_WAIT_MAX);
+        outage.end()
+    }
+
+    fn current_outage(&self) -> Option<OutageTimes> {
+        self.worker.outage.get().filter(|outage| Instant::now() < outage.last_failure + OUTAGE_GAP)
     }
 
     fn with_host_state<T>(&self, visit: impl FnOnce(&mut HostState) -> T) -> Option<T> {

@@ -81,7 +81,7 @@ async fn commit_patiently(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Resul
 async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {
     let store = plan.session.store();
     let began = store.stamp();
-    let ends_at = Instant::now() + CONTENTION_WAIT_MAX;
+    let mut ends_at = Instant::now() + CONTENTION_WAIT_MAX;
     // A block that is late already has waited for its own connection, and not for locks.
     let is_in_time = Instant::now() < plan.start_by;
     let first_start_by = plan.start_by;
@@ -93,15 +93,19 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     let sequel = if may_restart { sequel_of(plan) } else { Sequel::Nothing };
     loop {
         let result = commit::across_keys(plan).await;
+        if result.is_ok() {
+            return result;
+        }
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
         let lacks_room = matches!(result, Err(Failure::Store(StoreError::DiskFull)));
         if lacks_room && sequel == Sequel::JobRecord {
             if room_wait.pause().await.is_none() {
                 return result;
             }
-            // This wait can last for days, in which each outage has its own limit.
+            // This wait can last for days, in which each outage and each contention has its own limit.
             outage_wait = OutageWait::new(plan.session, worker_scope);
-        } else if !deadline.is_awaited() {
+            ends_at = Instant::now() + CONTENTION_WAIT_MAX;
+        } else if !deadline.is_awaited() && !outlasts_stall(plan.session, sequel).await {
             return result;
         } else if has_waited && is_in_time && Instant::now() < ends_at {
             sleep(CONTENTION_PAUSE).await;
@@ -117,6 +121,17 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
         plan.start_by = now + store.config().wait_max + allowance;
         plan.overdue_since = Some(began);
     }
+}
+
+/// Whether a block continues its wait although the node has stalled meanwhile. Only the record of a job does,
+/// however long the stall: its client would drop the job, and a late record undoes nothing.
+async fn outlasts_stall(session: &Session, sequel: Sequel) -> bool {
+    if sequel != Sequel::JobRecord {
+        return false;
+    }
+    // The connection learns only later that its client has left.
+    session.store().outwait_stall().await;
+    session.is_known_waiting() && !session.must_give_way()
 }
 
 fn sequel_of(plan: &Plan<'_>) -> Sequel {

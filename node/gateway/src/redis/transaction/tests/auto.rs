@@ -161,6 +161,38 @@ fn only_the_block_with_which_a_worker_records_its_job_outwaits_full_disks() {
 }
 
 #[test]
+fn record_of_a_job_outlasts_a_stall_and_the_failures_after_it() {
+    let later_failures: [fn() -> Failure; 2] =
+        [|| Failure::Overloaded, || Failure::Unavailable { needed: 2, alive: 1 }];
+    for later_failure in later_failures {
+        let failure = Rc::new(Cell::new(None::<fn() -> Failure>));
+        let current = failure.clone();
+        let fault = move |execute: &ExecuteRequest| {
+            current.get().filter(|_| execute.request.adds_data()).map(|failure| Fault::Refusal(failure()))
+        };
+        run_with_faults(fault, async |[mut worker, mut recorder, ..], _| {
+            for client in [&mut worker, &mut recorder] {
+                client.run("CLIENT SETINFO LIB-NAME redis-py").await;
+            }
+            worker.run("RPUSH jobs a").await;
+            worker.run("BRPOP jobs 1").await;
+            failure.set(Some(|| Failure::DiskFull));
+            let faults = async {
+                sleep(Duration::from_secs(60)).await;
+                worker.fake.stall(Duration::from_secs(120));
+                sleep(Duration::from_secs(60)).await;
+                failure.set(Some(later_failure));
+                sleep(Duration::from_secs(20)).await;
+                failure.set(None);
+            };
+            let record = ["ZADD index 1 tag", "HSET unacked tag job"].map(request);
+            let (recorded, ()) = tokio::join!(recorder.exec(record), faults);
+            assert_eq!(recorded, Frame::Array(vec![Frame::Integer(1); 2]));
+        });
+    }
+}
+
+#[test]
 fn move_outwaits_the_contention_that_the_refusal_of_another_has_caused() {
     let failure = Rc::new(Cell::new(None::<fn() -> Failure>));
     let current = failure.clone();

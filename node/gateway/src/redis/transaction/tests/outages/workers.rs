@@ -2,7 +2,7 @@
 
 use super::super::eval;
 use super::super::threads::{Fault, run_with_faults};
-use super::{Client, HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
+use super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, request, run, send};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::gateway::Visitor;
 use anser_proto::objection::Objection;
@@ -52,23 +52,80 @@ fn write_that_is_unsafe_to_resend_waits_only_on_the_connection_that_has_blocked(
     }
 }
 
+/// Lets the next connection that uses data count as a client of Sentinel.
+fn refer(outage: &Outage) {
+    let service = outage.service.upgrade().unwrap();
+    let host = service.store.config().reported_address().ip();
+    service.sentinel.refer_backdated(Visitor { host, library: "redis-py".into() });
+}
+
+/// Begins an outage of 40 s, which Sentinel has noticed.
+fn fail_master(outage: &Outage, onset: Onset) {
+    outage.begin(onset, 40);
+    outage.service.upgrade().unwrap().sentinel.fail();
+}
+
 #[test]
-fn client_of_sentinel_waits_on_a_failing_node_only_to_record_its_job() {
-    for (lines, waits) in [(["ZADD index 1 job", "HSET unacked job a"], true), (["INCR a", "INCR b"], false)]
-    {
+fn client_of_sentinel_waits_on_a_failing_node_to_record_its_job() {
+    run(async |child, popper, outage| {
+        refer(outage);
+        start_worker(popper, child).await;
+        popper.run("BRPOP jobs 1").await;
+        fail_master(outage, Onset::Refusal);
+        let reply = child.exec(["ZADD index 1 job", "HSET unacked job a"].map(request)).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::Integer(1); 2]));
+    });
+}
+
+#[test]
+fn client_of_sentinel_waits_on_the_connection_that_has_blocked() {
+    run(async |popper, child, outage| {
+        refer(outage);
+        start_worker(popper, child).await;
+        fail_master(outage, Onset::Refusal);
+        assert_eq!(popper.run("HSET worker state busy").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn client_of_sentinel_waits_for_its_write_in_doubt() {
+    run(async |child, popper, outage| {
+        refer(outage);
+        start_worker(popper, child).await;
+        fail_master(outage, Onset::LostReply);
+        assert_eq!(child.run("HSET job state started").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn other_connection_through_sentinel_closes_instead_of_sending_an_error() {
+    for (input, output) in [
+        ("LLEN jobs\r\n", ""),
+        ("RPUSH jobs c\r\n", ""),
+        ("MULTI\r\nINCR a\r\nINCR b\r\nEXEC\r\n", "+OK\r\n+QUEUED\r\n+QUEUED\r\n"),
+    ] {
         run(async |child, popper, outage| {
-            let service = outage.service.upgrade().unwrap();
-            let host = service.store.config().reported_address().ip();
-            service.sentinel.refer_backdated(Visitor { host, library: "redis-py".into() });
+            refer(outage);
             start_worker(popper, child).await;
-            popper.run("BRPOP jobs 1").await;
-            outage.begin(Onset::Refusal, 40);
-            service.sentinel.fail();
-            let reply = child.exec(lines.map(request)).await;
-            assert_eq!(reply == Frame::Array(vec![Frame::Integer(1); 2]), waits, "{reply:?}");
-            assert_eq!(is_error(&reply, "NOREPLICAS"), !waits, "{reply:?}");
+            fail_master(outage, Onset::Refusal);
+            let sent = Instant::now();
+            send(child, input).await;
+            assert_eq!(remaining_output(child).await, output, "{input}");
+            assert!(sent.elapsed() < Duration::from_secs(5), "{input}");
         });
     }
+}
+
+#[test]
+fn error_is_sent_if_a_resend_could_repeat_a_write() {
+    run(async |child, popper, outage| {
+        refer(outage);
+        start_worker(popper, child).await;
+        fail_master(outage, Onset::LostReply);
+        send(child, "INCR count\r\nLLEN jobs\r\n").await;
+        assert!(is_error(&child.read().await, "UNKNOWN"));
+        assert!(child.read().await.is_error());
+    });
 }
 
 #[test]
@@ -95,9 +152,8 @@ fn commands_of_a_pipeline_share_the_limit_of_the_wait() {
         outage.begin(Onset::Refusal, 1000);
         let sent = Instant::now();
         send(child, &String::from_iter((0..200).map(|key| format!("GET {key}\r\n")))).await;
-        for _ in 0..200 {
-            assert!(child.read().await.is_error());
-        }
+        // The connection closes instead of sending the last error.
+        assert_eq!(remaining_output(child).await.lines().filter(|line| line.starts_with('-')).count(), 199);
         assert!(sent.elapsed() < Duration::from_secs(180), "{:?}", sent.elapsed());
     });
 }
@@ -185,20 +241,30 @@ fn other_clients_fail_at_the_usual_time() {
 }
 
 #[test]
-fn wait_of_a_worker_has_a_limit() {
-    for lines in [&["LLEN jobs"][..], &["MULTI", "INCR a", "EXEC"], &["MULTI", "INCR a", "INCR b", "EXEC"]] {
+fn connection_of_a_worker_closes_at_the_limit_of_its_wait() {
+    for input in ["LLEN jobs\n", "MULTI\nINCR a\nEXEC\n", "MULTI\nINCR a\nINCR b\nEXEC\n"] {
         run(async |popper, child, outage| {
             start_worker(popper, child).await;
             outage.begin(Onset::Refusal, 1000);
             let sent = Instant::now();
-            let mut reply = Frame::Null;
-            for line in lines {
-                reply = child.run(line).await;
-            }
-            assert!(is_error(&reply, "NOREPLICAS"), "{lines:?} {reply:?}");
-            assert!((145..160).contains(&sent.elapsed().as_secs()), "{lines:?} {:?}", sent.elapsed());
+            send(child, input).await;
+            let output = remaining_output(child).await;
+            assert!(output.lines().all(|line| line.starts_with('+')), "{input} {output}");
+            assert!((145..160).contains(&sent.elapsed().as_secs()), "{input} {:?}", sent.elapsed());
         });
     }
+}
+
+#[test]
+fn host_is_remembered_for_as_long_as_its_commands_fail() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        outage.begin(Onset::Refusal, 220);
+        send(popper, "BRPOP jobs 0\r\n").await;
+        assert_eq!(remaining_output(popper).await, "");
+        sleep(Duration::from_secs(100)).await;
+        assert_eq!(child.run("LLEN jobs").await, Frame::Integer(1));
+    });
 }
 
 #[test]
