@@ -112,9 +112,12 @@ check("a refused time corrects the clock for a first attempt, but not for a repe
   assert.deepEqual(fixture.asked, [refusing, refusing, refusing, refusing, healthy]);
   for (const [, sentAtMs] of fixture.attempts.slice(1)) assert.ok(Math.abs(sentAtMs - NODE_TIME_MS) < 60_000);
   fixture.attempts = [];
-  await fixture.connect(await fixture.serve(504, UNKNOWN), refusing, healthy).put("a", 1);
+  const bank = fixture.connect(await fixture.serve(504, UNKNOWN), refusing, healthy);
+  await bank.put("a", 1);
   const repeat = ["repeat", fixture.attempts[0]?.[1]];
   assert.deepEqual(fixture.attempts.slice(1), [repeat, repeat]);
+  await bank.put("a", 2);
+  assert.ok(Math.abs(Number(fixture.attempts.at(-1)?.[1]) - NODE_TIME_MS) < 60_000);
 });
 
 check("only a batch that hands over data omits the default timeout", async (fixture) => {

@@ -102,8 +102,11 @@ class Retries(unittest.TestCase):
         for _, sent_at_ms in self.attempts[1:]:
             self.assertAlmostEqual(sent_at_ms, NODE_TIME_MS, delta=60_000)
         self.attempts.clear()
-        self.connect(self.serve(504, UNKNOWN), refusing, healthy).put("a", 1)
+        bank = self.connect(self.serve(504, UNKNOWN), refusing, healthy)
+        bank.put("a", 1)
         self.assertEqual(self.attempts[1:], [("repeat", self.attempts[0][1])] * 2)
+        bank.put("a", 2)
+        self.assertAlmostEqual(self.attempts[-1][1], NODE_TIME_MS, delta=60_000)
 
     def test_repeat_is_not_sent_after_a_slow_lookup(self) -> None:
         first = self.serve(504, UNKNOWN)

@@ -124,14 +124,15 @@ export class Keyspace {
   async batch(operations, options = {}) {
     checkOptions(options, ["consistency", "atomic"]);
     const encoded = operations.map((operation) => encodeOperation(operation, this.#codec));
+    const isWrite = operations.some(({ op }) => op !== "get");
     const { body, node, doubt } = await this.#nodes.send({
       method: "POST",
       path: this.#path("batch"),
       parameters: this.#level(options),
       headers: { "content-type": "application/json" },
       body: JSON_CODEC.encode({ atomic: options.atomic, operations: encoded }),
-      isWrite: operations.some(({ op }) => op !== "get"),
-      isRepeatable: !options.atomic && startsAtOnce(operations),
+      isWrite,
+      isRepeatable: isWrite && !options.atomic && startsAtOnce(operations),
       handsOverData: options.atomic && replacesReadValue(operations),
       extraMs: BATCH_MS,
       findError: findRefusal,

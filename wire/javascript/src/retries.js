@@ -137,11 +137,10 @@ export class Nodes {
       call.signal?.throwIfAborted();
       const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
       if (!isTemporary) throw doubt ?? outcome;
-      if (firstAttempt && !doubt && outcome.arrivedAtMs !== undefined) {
-        const delayMs = outcome.arrivedAtMs - firstAttempt.stamp();
-        this.#clockOffsetMs = firstAttempt.clockOffsetMs + delayMs;
+      if (firstAttempt && outcome.arrivedAtMs !== undefined) {
+        this.#clockOffsetMs = outcome.arrivedAtMs - firstAttempt.leftAtMs;
         clockCorrections++;
-        if (clockCorrections <= CLOCK_CORRECTIONS_MAX) {
+        if (!doubt && clockCorrections <= CLOCK_CORRECTIONS_MAX) {
           untried.unshift(node);
           continue;
         }

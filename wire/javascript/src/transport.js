@@ -35,6 +35,8 @@ export class FirstAttempt {
    * @type {number | undefined}
    */
   sentAtMs;
+  /** This machine's Unix time at which this attempt or its latest repeat has left. */
+  leftAtMs = 0;
 
   /** @param {number} clockOffsetMs The estimate of how far the nodes' clock is ahead of this machine's. */
   constructor(clockOffsetMs) {
@@ -42,7 +44,8 @@ export class FirstAttempt {
   }
 
   stamp() {
-    this.sentAtMs ??= Date.now() + this.clockOffsetMs;
+    this.leftAtMs = Date.now();
+    this.sentAtMs ??= this.leftAtMs + this.clockOffsetMs;
     return this.sentAtMs;
   }
 }

@@ -20,10 +20,13 @@ class FirstAttempt:
     clock_offset_ms: int
     # The Unix time by that estimate, once the attempt has left.
     sent_at_ms: int | None = None
+    # This machine's Unix time at which this attempt or its latest repeat has left.
+    left_at_ms: int = 0
 
     def stamp(self) -> int:
+        self.left_at_ms = time.time_ns() // 1_000_000
         if self.sent_at_ms is None:
-            self.sent_at_ms = time.time_ns() // 1_000_000 + self.clock_offset_ms
+            self.sent_at_ms = self.left_at_ms + self.clock_offset_ms
         return self.sent_at_ms
 
 

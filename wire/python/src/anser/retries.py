@@ -130,11 +130,10 @@ class Nodes:
                 return Reply(outcome, url, doubt)
             if not isinstance(error, Unavailable | UnknownOutcome):
                 raise doubt or error
-            if first_attempt and doubt is None and error.arrived_at_ms is not None:
-                delay_ms = error.arrived_at_ms - first_attempt.stamp()
-                self._clock_offset_ms = first_attempt.clock_offset_ms + delay_ms
+            if first_attempt and error.arrived_at_ms is not None:
+                self._clock_offset_ms = error.arrived_at_ms - first_attempt.left_at_ms
                 clock_corrections += 1
-                if clock_corrections <= CLOCK_CORRECTIONS_MAX:
+                if doubt is None and clock_corrections <= CLOCK_CORRECTIONS_MAX:
                     untried.insert(0, url)
                     continue
             self.avoid(url)
@@ -182,7 +181,8 @@ class Nodes:
             content=call.body,
             extensions={"timeout": limits.as_dict()},
         )
-        return Send(request, call.is_stream, send_by=time.monotonic() + left_s - timeout_s, first_attempt=first)
+        send_by = time.monotonic() + left_s - timeout_s
+        return Send(request, call.is_stream, send_by, first)
 
 
 def backoff(failures: int) -> Pause:
