@@ -22,6 +22,7 @@ def check():
             assert worker.poll() is None, "the worker has exited"
         queues.wait_for_count(len(TASKS))
         harness.pause([1, 2], IDLE_OUTAGE_S)
+        harness.restart_without_majority(0, [1, 2], max(OUTAGES_S))
         last_tasks = range(TASKS.stop, TASKS.stop + TASKS_BETWEEN_OUTAGES)
         enqueue(last_tasks)
         harness.wait_completed(last_tasks)

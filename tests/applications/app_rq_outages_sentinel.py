@@ -21,10 +21,11 @@ def work():
     rq.Worker(["default"], connection=sentinel.master_for(failover.MASTER, db=failover.database())).work()
 
 
-def has_ended_all_jobs():
-    """As with Redis, a job fails if its process finds no master."""
-    failed = set(map(int, queue.failed_job_registry.get_job_ids()))
-    return set(JOBS) <= failed | set(harness.completed())
+def accounts_for_all_jobs():
+    """As with Redis, a job fails if its process finds no master, and a pop in flight is only listed."""
+    failed = queue.failed_job_registry.get_job_ids()
+    in_flight = queue.intermediate_queue.get_job_ids()
+    return set(JOBS) <= set(map(int, failed + in_flight)) | set(harness.completed())
 
 
 def check():
@@ -38,6 +39,6 @@ def check():
             harness.pause([1, 2], seconds)
             harness.wait_for("the node serves again", lambda: harness.serves(0))
             assert all(worker.poll() is None for worker in workers), "a worker has exited"
-        harness.wait_for("all jobs have ended", has_ended_all_jobs)
+        harness.wait_for("all jobs have run or are listed", accounts_for_all_jobs)
         assert all(worker.poll() is None for worker in workers), "a worker has exited"
     harness.assert_no_duplicates()

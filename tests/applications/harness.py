@@ -12,7 +12,7 @@ import threading
 import time
 import urllib.parse
 import urllib.request
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any
@@ -107,15 +107,33 @@ def serves(node: int) -> bool:
         return False
 
 
-def pause(nodes: list[int], seconds: float) -> None:
-    pids = [int(Path(os.environ["NODE_PID_FILES"].split()[node]).read_text()) for node in nodes]
+def pid_of(node: int) -> int:
+    return int(Path(os.environ["NODE_PID_FILES"].split()[node]).read_text())
+
+
+@contextmanager
+def paused(nodes: list[int]) -> Iterator[None]:
+    pids = [pid_of(node) for node in nodes]
     try:
         for pid in pids:
             os.kill(pid, signal.SIGSTOP)
-        time.sleep(seconds)
+        yield
     finally:
         for pid in pids:
             os.kill(pid, signal.SIGCONT)
+
+
+def pause(nodes: list[int], seconds: float) -> None:
+    with paused(nodes):
+        time.sleep(seconds)
+
+
+def restart_without_majority(node: int, others: list[int], seconds: float) -> None:
+    """As after a power failure, when one node returns before the others."""
+    with paused(others):
+        os.kill(pid_of(node), signal.SIGKILL)
+        time.sleep(seconds)
+    wait_for("the node serves again", lambda: serves(node))
 
 
 def kill_and_await(node: int) -> None:

@@ -370,9 +370,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     /// but a blocking command.
     fn must_close_instead(&self, error: &ErrorReply, neighbours: Neighbours) -> bool {
         let is_only_blocking_write = self.session.writes_before_outage.take() == Some(self.answered_writes);
+        // redis-py takes this error for a lost connection anyway.
+        let is_loading = error.code() == b"LOADING" && !neighbours.connection_has_written;
         let is_worker_failure = error.class == ErrorClass::Unavailable
+            && !is_loading
             && !neighbours.pipeline_has_written
-            && self.session.has_ended_worker_wait();
+            && self.session.would_error_end_worker();
         let will_reconnect = !self.session.ending.is_cancelled()
             || matches!(self.closing, Some(CloseReason::Failover | CloseReason::Shutdown));
         (is_only_blocking_write || is_worker_failure) && !neighbours.is_followed && will_reconnect

@@ -9,7 +9,9 @@ use crate::redis::connection::{LOGIN_TIMEOUT, RedisConnection};
 use crate::redis::sentinel_listener::SentinelListener;
 use crate::redis::session::clients::{ClientInfo, Clients};
 use crate::redis::session::pubsub::{self, PubSub};
-use crate::redis::session::{PortKind, RedisService, Session, SharedService, peer_requests, sentinel};
+use crate::redis::session::{
+    PortKind, RedisService, Session, SharedService, peer_requests, sentinel, workers,
+};
 use crate::stalls::{Accepted, ListenQueue};
 use crate::store::{OpenedConnection, SharedStore, Store};
 use socket2::{SockRef, TcpKeepalive};
@@ -65,6 +67,7 @@ pub async fn serve(
     if service.store.is_first() {
         background.spawn_local(peer_requests::serve(service.clone()));
         background.spawn_local(sentinel::monitor::run(service.clone()));
+        background.spawn_local(workers::await_first_quorum(service.clone()));
         background.spawn_local(pubsub::collect(service.clone()));
     }
     let stopped = async {

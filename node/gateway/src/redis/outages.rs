@@ -44,7 +44,7 @@ impl<'a> OutageWait<'a> {
             return None;
         }
         if let Some(ends_at) = self.end_after_removal(cause, sequel, start_by) {
-            self.pause(ends_at).await?;
+            self.pause(ends_at, sequel).await?;
             // Any other client may have given up on the commands behind this write (I-403).
             if session.is_known_waiting() {
                 session.waits.restart();
@@ -59,7 +59,7 @@ impl<'a> OutageWait<'a> {
         if !is_raised || !matches!(cause, Cause::TooFewReplicas | Cause::TimedOut) {
             return None;
         }
-        self.pause(start_by).await.map(|()| start_by)
+        self.pause(start_by, Sequel::Nothing).await.map(|()| start_by)
     }
 
     /// Like [`OutageWait::outwait`], for a caller that has the error. A worker learns of damage at once.
@@ -99,7 +99,7 @@ impl<'a> OutageWait<'a> {
         let shared_end = session.record_worker_failure();
         // Slow attempts could look like separate outages.
         let ends_at = *self.worker_ends_at.get_or_insert(shared_end);
-        self.pause(ends_at).await?;
+        self.pause(ends_at, Sequel::Nothing).await?;
         session.waits.restart();
         Some(session.waits.start_by(Instant::now()))
     }
@@ -126,19 +126,36 @@ impl<'a> OutageWait<'a> {
             self.ends_at = Some(start_by.max(Instant::now() + DELAY_WAIT_MAX));
             session.removals.waiting_writes.update(|count| count + 1);
         }
+        // These libraries would drop their job, so only their connection limits the wait.
+        if self.ends_at.is_some() && matches!(sequel, Sequel::DueJob | Sequel::JobRecord) {
+            return Some(Instant::now() + DELAY_WAIT_MAX);
+        }
         self.ends_at
     }
 
-    async fn pause(&self, ends_at: Instant) -> Option<()> {
+    async fn pause(&self, ends_at: Instant, sequel: Sequel) -> Option<()> {
+        let may_continue = self.sleep(ends_at, sequel).await;
+        // Whatever ends the wait of a worker, it must get no error.
+        if self.worker_scope != WorkerScope::Nothing && self.session.is_on_worker_host() {
+            self.session.record_worker_failure();
+        }
+        may_continue.then_some(())
+    }
+
+    /// Returns whether another attempt may follow.
+    async fn sleep(&self, ends_at: Instant, sequel: Sequel) -> bool {
         let session = self.session;
         if Instant::now() + PAUSE >= ends_at {
-            return None;
+            return false;
         }
-        let paused = session.ending.run_until_cancelled(sleep(PAUSE));
-        session.store().wait_to_start(ends_at, paused).await.ok()?;
+        let stalls = session.store().sockets().detector();
+        let last_stall = stalls.last_end();
+        session.ending.run_until_cancelled(sleep(PAUSE)).await;
         // After a stall of the process, the connection learns only later that its client has left.
         session.store().outwait_stall().await;
-        session.is_known_connected().then_some(())
+        let may_outlast_stall =
+            sequel.is_harmless_when_late() || (stalls.was_brief() && session.is_known_waiting());
+        session.is_known_connected() && (stalls.last_end() == last_stall || may_outlast_stall)
     }
 }
 

@@ -54,6 +54,13 @@ pub(crate) enum Sequel {
     JobRecord,
 }
 
+impl Sequel {
+    /// Whether the write undoes nothing if it runs after its client has given up.
+    pub(crate) fn is_harmless_when_late(self) -> bool {
+        matches!(self, Sequel::Addition | Sequel::DueJob | Sequel::JobRecord)
+    }
+}
+
 /// What a script or a block has removed without storing anything.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Removal {

@@ -148,6 +148,7 @@ impl Session {
         let is_of_worker = request.is_write
             && request.keyspace.is_linearizable
             && commands.iter().all(is_safe_to_resend)
+            && self.is_known_connected()
             && self.is_on_worker_host();
         Persistence {
             has_client: persistence.has_client.or(Some(has_client)),

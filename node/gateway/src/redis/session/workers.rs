@@ -7,14 +7,16 @@
 //!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
-use super::Session;
+use super::{RedisService, Session};
 use crate::lock::lock;
-use crate::store::DELAY_WAIT_MAX;
+use crate::store::{DELAY_WAIT_MAX, NodeHealth};
 use anser_model::KeyspaceId;
 use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
 use foldhash::HashMap;
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -25,13 +27,19 @@ const HOSTS_MAX: usize = 16_384;
 const JOB_RECORD_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Failures of a connection belong to one outage if they are less than this apart.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
+/// How often a node that has started checks for its first quorum.
+const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An address, and the linearizable keyspace in which it has blocked for a job.
 type WorkerHost = (IpAddr, KeyspaceId);
 
 /// The hosts of workers, for all connections of the node.
 #[derive(Default)]
-pub(crate) struct WorkerHosts(Mutex<HashMap<WorkerHost, HostState>>);
+pub(crate) struct WorkerHosts {
+    states: Mutex<HashMap<WorkerHost, HostState>>,
+    /// Set until the node first has a quorum. The workers from before its start connect again meanwhile.
+    are_unknown: AtomicBool,
+}
 
 struct HostState {
     /// The number of its open connections that have blocked for a job.
@@ -62,12 +70,6 @@ struct OutageTimes {
     last_failure: Instant,
 }
 
-impl OutageTimes {
-    fn end(self) -> Instant {
-        self.first_failure + DELAY_WAIT_MAX
-    }
-}
-
 /// The connections on which a command waits for its worker's sake. Other programs may share the worker's
 /// address, and their libraries may time out just as a late command succeeds, and send it again.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,7 +90,7 @@ impl WorkerScope {
 
 impl WorkerHosts {
     fn add(self: &Arc<Self>, host: WorkerHost) -> BlockedConnection {
-        let mut hosts = lock(&self.0);
+        let mut hosts = lock(&self.states);
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&host) {
             hosts.retain(|_, state| state.connections > 0);
         }
@@ -100,11 +102,20 @@ impl WorkerHosts {
 
 impl Drop for BlockedConnection {
     fn drop(&mut self) {
-        if let Some(state) = lock(&self.hosts.0).get_mut(&self.host) {
+        if let Some(state) = lock(&self.hosts.states).get_mut(&self.host) {
             state.connections -= 1;
             state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
         }
     }
+}
+
+/// Runs on the first thread, until the node has a quorum.
+pub(crate) async fn await_first_quorum(service: Rc<RedisService>) {
+    while service.store.standing() == NodeHealth::Failing {
+        service.workers.are_unknown.store(true, SeqCst);
+        tokio::time::sleep(QUORUM_CHECK_INTERVAL).await;
+    }
+    service.workers.are_unknown.store(false, SeqCst);
 }
 
 impl Session {
@@ -138,21 +149,24 @@ impl Session {
             WorkerScope::BlockedConnections => has_blocked,
             WorkerScope::Host => has_blocked || !self.would_move_after_error(),
         };
-        is_in_scope && self.is_on_worker_host()
+        is_in_scope && self.is_known_connected() && self.is_on_worker_host()
     }
 
-    /// Whether the client is known to wait, and may be a part of a worker.
+    /// Whether the client may be a part of a worker.
     pub(crate) fn is_on_worker_host(&self) -> bool {
         let is_remembered =
             |state: &mut HostState| state.connections > 0 || Instant::now() < state.remembered_until;
-        self.is_known_connected() && self.with_host_state(is_remembered).unwrap_or(false)
+        self.with_host_state(is_remembered).unwrap_or(false)
     }
 
-    /// Whether a command has failed because its worker waits no longer. The connection should then close.
-    pub(crate) fn has_ended_worker_wait(&self) -> bool {
-        let has_expired =
-            self.current_outage().is_some_and(|outage| Instant::now() + OUTAGE_GAP >= outage.end());
-        (has_expired || self.would_move_after_error()) && self.is_on_worker_host()
+    /// Whether a temporary error could end a worker that does not wait any longer. The connection should then
+    /// close instead.
+    pub(crate) fn would_error_end_worker(&self) -> bool {
+        let may_be_unknown_worker =
+            self.service.workers.are_unknown.load(SeqCst) && self.worker_host().is_some();
+        self.current_outage().is_some()
+            || (self.would_move_after_error() && self.is_on_worker_host())
+            || may_be_unknown_worker
     }
 
     /// Records a worker's failure, and returns the end of its wait. The commands of a pipeline fail one after
@@ -160,11 +174,10 @@ impl Session {
     pub(crate) fn record_worker_failure(&self) -> Instant {
         let now = Instant::now();
         let first_failure = self.current_outage().map_or(now, |outage| outage.first_failure);
-        let outage = OutageTimes { first_failure, last_failure: now };
-        self.worker.outage.set(Some(outage));
+        self.worker.outage.set(Some(OutageTimes { first_failure, last_failure: now }));
         // The worker cannot block for a job again before the outage ends, however long that takes.
         self.with_host_state(|state| state.remembered_until = now + DELAY_WAIT_MAX);
-        outage.end()
+        first_failure + DELAY_WAIT_MAX
     }
 
     fn current_outage(&self) -> Option<OutageTimes> {
@@ -173,7 +186,7 @@ impl Session {
 
     fn with_host_state<T>(&self, visit: impl FnOnce(&mut HostState) -> T) -> Option<T> {
         let host = self.worker_host()?;
-        lock(&self.service.workers.0).get_mut(&host).map(visit)
+        lock(&self.service.workers.states).get_mut(&host).map(visit)
     }
 
     fn worker_host(&self) -> Option<WorkerHost> {

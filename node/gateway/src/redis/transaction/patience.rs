@@ -123,10 +123,10 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     }
 }
 
-/// Whether a block continues its wait although the node has stalled meanwhile. Only the record of a job does,
-/// however long the stall: its client would drop the job, and a late record undoes nothing.
+/// Whether a block continues its wait although the node has stalled meanwhile. The record of a job does, since
+/// its client would drop the job. Any other block starts again if the stall was brief.
 async fn outlasts_stall(session: &Session, sequel: Sequel) -> bool {
-    if sequel != Sequel::JobRecord {
+    if !sequel.is_harmless_when_late() {
         return false;
     }
     // The connection learns only later that its client has left.

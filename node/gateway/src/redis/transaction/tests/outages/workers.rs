@@ -3,6 +3,7 @@
 use super::super::eval;
 use super::super::threads::{Fault, run_with_faults};
 use super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, request, run, send};
+use crate::redis::session::workers::await_first_quorum;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::gateway::Visitor;
 use anser_proto::objection::Objection;
@@ -126,6 +127,88 @@ fn error_is_sent_if_a_resend_could_repeat_a_write() {
         assert!(is_error(&child.read().await, "UNKNOWN"));
         assert!(child.read().await.is_error());
     });
+}
+
+#[test]
+fn command_of_a_worker_outlasts_a_brief_stall_and_a_long_one_closes_its_connection() {
+    for (stall_s, output) in [(12, ":1\r\n"), (60, "")] {
+        // The stall meets each phase of the wait.
+        for offset_ms in (0..2500).step_by(200) {
+            run(async |popper, child, outage| {
+                start_worker(popper, child).await;
+                outage.begin(Onset::Refusal, 40);
+                send(child, "LLEN jobs\r\n").await;
+                sleep(Duration::from_millis(10_000 + offset_ms)).await;
+                child.fake.stall(Duration::from_secs(stall_s));
+                sleep(Duration::from_secs(40)).await;
+                _ = child.stream.shutdown().await;
+                let received = remaining_output(child).await;
+                assert!(received == output || received == ":1\r\n", "{stall_s} s at {offset_ms}: {received}");
+            });
+        }
+    }
+}
+
+#[test]
+fn record_of_a_job_outwaits_a_long_outage_with_a_long_stall() {
+    for offset_ms in (0..2500).step_by(200) {
+        run(async |popper, child, outage| {
+            popper.run(HANDSHAKE).await;
+            child.run(HANDSHAKE).await;
+            popper.run("BRPOP jobs 1").await;
+            outage.begin(Onset::Refusal, 350);
+            let stalling = async {
+                sleep(Duration::from_millis(20_000 + offset_ms)).await;
+                popper.fake.stall(Duration::from_secs(60));
+            };
+            let record = ["ZADD index 1 job", "HSET unacked job a"].map(request);
+            let (reply, ()) = tokio::join!(child.exec(record), stalling);
+            assert_eq!(reply, Frame::Array(vec![Frame::Integer(1); 2]), "{offset_ms}");
+        });
+    }
+}
+
+#[test]
+fn block_after_a_removal_closes_the_connection_of_a_worker_at_its_limit() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        child.run("RPOP jobs").await;
+        outage.begin(Onset::Refusal, 1000);
+        send(child, "MULTI\nZREM index job\nHDEL unacked job\nEXEC\n").await;
+        assert_eq!(remaining_output(child).await, "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    });
+}
+
+#[test]
+fn shutdown_closes_the_connection_of_a_waiting_worker() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        outage.begin(Onset::Refusal, 100);
+        send(child, "LLEN jobs\r\n").await;
+        sleep(Duration::from_secs(20)).await;
+        outage.stop_gateway().await;
+        assert_eq!(remaining_output(child).await, "");
+    });
+}
+
+#[test]
+fn any_client_of_redis_py_may_be_a_worker_until_the_first_quorum() {
+    for has_had_quorum in [false, true] {
+        run(async |client, other, outage| {
+            client.run(HANDSHAKE).await;
+            client.fake.is_serving.set(has_had_quorum);
+            tokio::task::spawn_local(await_first_quorum(outage.service.upgrade().unwrap()));
+            sleep(Duration::from_secs(1)).await;
+            outage.begin(Onset::Refusal, 100);
+            assert!(other.run("LLEN jobs").await.is_error());
+            send(client, "LLEN jobs\r\n").await;
+            if has_had_quorum {
+                assert!(is_error(&client.read().await, "NOREPLICAS"));
+            } else {
+                assert_eq!(remaining_output(client).await, "");
+            }
+        });
+    }
 }
 
 #[test]
