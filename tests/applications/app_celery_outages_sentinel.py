@@ -6,10 +6,11 @@ import failover
 import harness
 
 URL = ";".join(f"sentinel://127.0.0.1:{port}/{failover.database()}" for port in failover.sentinels())
-TASKS = range(600)
-# The last one outlasts the wait of a worker's commands.
-OUTAGES_S = [8, 20, 8, 170]
+TASKS = range(800)
+OUTAGES_S = [8, 20, 8, 20, 20, 60]
 TASKS_BETWEEN_OUTAGES = 100
+# It outlasts the wait of a worker's commands.
+IDLE_OUTAGE_S = 170
 
 app = Celery("app_celery_outages_sentinel", broker=URL)
 app.conf.broker_transport_options = {
@@ -17,6 +18,9 @@ app.conf.broker_transport_options = {
     "sentinel_kwargs": {"socket_timeout": 1},
     # A worker without a master cannot return its prefetched tasks, so they are delivered after this time.
     "visibility_timeout": 30,
+    "unacked_restore_interval": 1,
+    "unacked_mutex_expire": 10,
+    "health_check_interval": 600,
 }
 
 
@@ -36,3 +40,7 @@ def check():
             harness.pause([1, 2], seconds)
             assert worker.poll() is None, "the worker has exited"
         harness.wait_for("all tasks have run", lambda: set(TASKS) <= set(harness.completed()), within_s=300)
+        harness.pause([1, 2], IDLE_OUTAGE_S)
+        harness.wait_for("the node serves again", lambda: harness.serves(0))
+        work.delay(TASKS.stop)
+        harness.wait_for("a further task has run", lambda: TASKS.stop in harness.completed())

@@ -125,6 +125,10 @@ async fn take(
         Some(limit) => {
             session.record_blocking_pop();
             let is_move = matches!(sources.kind, PopKind::Move);
+            let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
+                let _attempt = (!is_move).then(|| session.begin_pop_attempt());
+                attempt(key, timing).await
+            };
             let taken = note_outage(session, take_within(session, sources, limit, arrival, attempt)).await?;
             if !is_move && taken.as_ref().is_some_and(|frame| !frame.is_error()) {
                 session.record_popped_job();

@@ -36,6 +36,8 @@ pub(crate) struct Sentinel {
     is_used: AtomicBool,
     /// Whether the node has been unable to serve for a while.
     is_failing: AtomicBool,
+    /// Whether that has lasted so long that the subscribers on a worker's host must move too.
+    has_failed_for_long: AtomicBool,
 }
 
 impl Sentinel {
@@ -130,7 +132,14 @@ impl Session {
     pub(crate) fn must_move(&self, is_blocking: bool) -> bool {
         self.service.sentinel.is_failing.load(SeqCst)
             && self.origin.get().must_move(is_blocking || self.client.is_subscribed())
-            && (is_blocking || !self.may_hold_job())
+            && (is_blocking || !(self.may_hold_job() || self.may_be_subscriber_of_popping_worker()))
+    }
+
+    /// Celery gives up its pop, and with it the job, when the connection of its subscriptions closes.
+    fn may_be_subscriber_of_popping_worker(&self) -> bool {
+        self.client.is_subscribed()
+            && !self.service.sentinel.has_failed_for_long.load(SeqCst)
+            && self.may_host_hold_job()
     }
 
     /// Whether an error would send the client to Sentinel for another master.

@@ -44,10 +44,32 @@ pub(crate) struct WorkerHosts {
 struct HostState {
     /// The number of its open connections that have blocked for a job.
     connections: usize,
+    /// The number of its [`PopAttempt`]s.
+    pop_attempts: usize,
     /// When a blocking pop last returned a job.
     last_pop: Option<Instant>,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
+}
+
+impl HostState {
+    fn has_just_popped(&self) -> bool {
+        self.last_pop.is_some_and(|popped| popped.elapsed() < JOB_RECORD_DELAY_MAX)
+    }
+}
+
+/// An attempt of a blocking pop that has no outcome yet. It may have taken a job.
+pub(crate) struct PopAttempt<'a> {
+    hosts: &'a WorkerHosts,
+    host: WorkerHost,
+}
+
+impl Drop for PopAttempt<'_> {
+    fn drop(&mut self) {
+        if let Some(state) = lock(&self.hosts.states).get_mut(&self.host) {
+            state.pop_attempts -= 1;
+        }
+    }
 }
 
 /// Counts a connection among those of its host, until it is dropped.
@@ -94,7 +116,8 @@ impl WorkerHosts {
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&host) {
             hosts.retain(|_, state| state.connections > 0);
         }
-        let unknown = HostState { connections: 0, last_pop: None, remembered_until: Instant::now() };
+        let unknown =
+            HostState { connections: 0, pop_attempts: 0, last_pop: None, remembered_until: Instant::now() };
         hosts.entry(host).or_insert(unknown).connections += 1;
         BlockedConnection { hosts: Arc::clone(self), host }
     }
@@ -126,6 +149,28 @@ impl Session {
         if blocked.as_ref().is_none_or(|blocked| blocked.host != host) {
             *blocked = Some(self.service.workers.add(host));
         }
+    }
+
+    /// Records an attempt of a blocking pop, until the result is dropped.
+    pub(crate) fn begin_pop_attempt(&self) -> Option<PopAttempt<'_>> {
+        let host = self.worker.blocked.borrow().as_ref()?.host;
+        let hosts = &*self.service.workers;
+        lock(&hosts.states).get_mut(&host)?.pop_attempts += 1;
+        Some(PopAttempt { hosts, host })
+    }
+
+    /// Whether a worker on the client's host may have taken a job that it has not recorded yet.
+    pub(super) fn may_host_hold_job(&self) -> bool {
+        self.with_host_state(|state| state.pop_attempts > 0 || state.has_just_popped()).unwrap_or(false)
+    }
+
+    /// Whether the client may be a worker that has just got a job, in whichever keyspace.
+    pub(super) fn has_host_just_popped(&self) -> bool {
+        let own_address = self.client.address.ip();
+        !self.may_give_up_silently()
+            && lock(&self.service.workers.states)
+                .iter()
+                .any(|((address, _), state)| *address == own_address && state.has_just_popped())
     }
 
     /// Records that a blocking pop has returned a job.

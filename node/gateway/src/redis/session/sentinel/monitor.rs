@@ -7,7 +7,7 @@ use super::switches::{GatewaySurvey, MonitoredGateway, Switch, Switches};
 use crate::lock::lock;
 use crate::redis::session::RedisService;
 use crate::redis::session::events::{MASTER_DOWN, SWITCH_MASTER};
-use crate::store::{NodeHealth, Store};
+use crate::store::{DELAY_WAIT_MAX, NodeHealth, Store};
 use futures_util::StreamExt;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::SeqCst;
@@ -27,8 +27,12 @@ pub(crate) async fn run(service: Rc<RedisService>) {
         failed_checks = if has_failed { failed_checks.saturating_add(1) } else { 0 };
         let is_failing = failed_checks >= FAILED_CHECKS_MIN;
         let was_failing = sentinel.is_failing.swap(is_failing, SeqCst);
+        sentinel.has_failed_for_long.store(CHECK_INTERVAL * failed_checks >= DELAY_WAIT_MAX, SeqCst);
         if is_failing && !was_failing {
             tracing::warn!("this node cannot serve; closing the connections of Sentinel's clients");
+        }
+        // A connection that has stayed for the sake of a job may have to move by now.
+        if is_failing {
             clients.wake_all();
         }
         if !pubsub.awaits_switches() {

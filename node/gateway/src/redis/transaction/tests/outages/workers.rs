@@ -3,6 +3,7 @@
 use super::super::eval;
 use super::super::threads::{Fault, run_with_faults};
 use super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, request, run, send};
+use crate::redis::session::sentinel::monitor;
 use crate::redis::session::workers::await_first_quorum;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::gateway::Visitor;
@@ -113,6 +114,45 @@ fn other_connection_through_sentinel_closes_instead_of_sending_an_error() {
             send(child, input).await;
             assert_eq!(remaining_output(child).await, output, "{input}");
             assert!(sent.elapsed() < Duration::from_secs(5), "{input}");
+        });
+    }
+}
+
+#[test]
+fn subscriber_of_sentinel_stays_while_a_pop_of_its_host_is_in_doubt() {
+    for (onset, outage_s, moves_after_s) in
+        [(Onset::Refusal, 40, 0..3), (Onset::LostReply, 40, 50..55), (Onset::LostReply, 300, 149..153)]
+    {
+        run(async |subscriber, popper, outage| {
+            tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
+            popper.run(HANDSHAKE).await;
+            for line in [HANDSHAKE, "ROLE", "SUBSCRIBE control"] {
+                subscriber.run(line).await;
+            }
+            outage.begin(onset, outage_s);
+            let started = Instant::now();
+            send(popper, "BRPOP jobs 1\r\n").await;
+            subscriber.fake.is_serving.set(false);
+            assert_eq!(remaining_output(subscriber).await, "");
+            let stayed_s = started.elapsed().as_secs();
+            assert!(moves_after_s.contains(&stayed_s), "{stayed_s} s of {outage_s} s");
+        });
+    }
+}
+
+#[test]
+fn failing_node_names_itself_only_to_a_host_that_has_just_got_a_job() {
+    for (library, delay_s, is_named) in
+        [("redis-py", 1, true), ("redis-py", 11, false), ("ioredis", 1, false)]
+    {
+        run(async |popper, other, _| {
+            popper.run(HANDSHAKE).await;
+            other.run(&format!("CLIENT SETINFO LIB-NAME {library}")).await;
+            other.run("LLEN jobs").await;
+            popper.run("BRPOP jobs 1").await;
+            popper.fake.is_serving.set(false);
+            sleep(Duration::from_secs(delay_s)).await;
+            assert_eq!(other.run("SENTINEL MASTERS").await.is_error(), !is_named, "{library}, {delay_s} s");
         });
     }
 }
