@@ -119,6 +119,21 @@ mod tests {
     }
 
     #[test]
+    fn burst_that_needs_three_quarters_of_its_timeout_succeeds() {
+        let scenario = Scenario { clients: 1, ..SCENARIOS[0] };
+        let requests = capacity(scenario, 0) * scenario.timeout_us / SECOND * 3 / 4;
+        let ended = OverloadWorld::new(scenario, None, 0).run(Load::Burst { requests }, scenario.timeout_us);
+        assert_eq!(acknowledged(&ended), requests);
+    }
+
+    #[test]
+    fn one_client_that_offers_twice_the_capacity_keeps_most_of_it() {
+        let scenario = Scenario { clients: 1, ..SCENARIOS[0] };
+        let outcome = overload(OverloadWorld::new(scenario, None, 0), capacity(scenario, 0), 8);
+        assert!(outcome.meets_targets(scenario), "{outcome}");
+    }
+
+    #[test]
     fn throttle_multiplies_the_goodput_of_a_brief_overload() {
         let scenario = SCENARIOS.into_iter().find(|scenario| scenario.name == "put/500ms").unwrap();
         let capacity = capacity(scenario, 0);

@@ -68,6 +68,7 @@ enum State {
     Queued {
         node: usize,
         since: u64,
+        place: u64,
         limits: SlotWait,
         slice_us: u64,
         retry: bool,
@@ -186,13 +187,10 @@ impl Clients {
                 }
                 let connection = &mut self.connections[client][node];
                 let left_us = micros(request.driver.left(elapsed));
-                let limits = SlotWait::new(slice_us, left_us, connection.latency_us, Tick(now));
-                request.wait(
-                    number,
-                    State::Queued { node, since: now, limits, slice_us, retry },
-                    0,
-                    schedule,
-                );
+                let place = connection.slots.join();
+                let limits = SlotWait::new(slice_us, left_us, connection.latency_us, place, Tick(now));
+                let queued = State::Queued { node, since: now, place: place.number, limits, slice_us, retry };
+                request.wait(number, queued, 0, schedule);
                 connection.slots.waiting.push_back((number, request.wait));
                 self.admit(client, node, schedule);
             }
@@ -237,13 +235,12 @@ impl Clients {
     ) {
         let now = schedule.now();
         let request = self.requests.get_mut(&number).expect("a request in flight");
-        let State::Queued { node, since, mut slice_us, retry, .. } = request.state else { return };
+        let State::Queued { node, since, place, mut slice_us, retry, .. } = request.state else { return };
         let connection = &mut self.connections[request.client][node];
         if since < now {
             slice_us = ConcurrencyLimit::slice_after_wait_us(slice_us, connection.latency_us);
-        } else {
-            connection.slots.last_free = now;
         }
+        connection.slots.advance(place, since, now);
         let left_us = micros(request.driver.left(Duration::from_micros(now - request.started)));
         request.held = Some(take(&mut connection.slots, node, left_us, now));
         let wait_us = AdaptiveThrottle::wait_us_max(slice_us, left_us);
@@ -332,14 +329,15 @@ impl Clients {
     }
 
     pub fn on_wake(&mut self, number: u64, wait: u64, schedule: &mut Schedule<OverloadJob>) {
-        let Some(request) = self.requests.get(&number).filter(|request| request.wait == wait) else { return };
+        let request = self.requests.get_mut(&number).filter(|request| request.wait == wait);
+        let Some(request) = request else { return };
         match request.state {
             State::BackingOff => self.advance(number, schedule),
-            State::Queued { node, limits, .. } => {
+            State::Queued { node, ref mut limits, .. } => {
                 let now = Tick(schedule.now());
                 let connection = &self.connections[request.client][node];
                 let is_throttled = connection.throttle.is_in_force(now);
-                match limits.check(Tick(connection.slots.last_reply), now) {
+                match limits.check(connection.slots.progress(), now) {
                     SlotWaitStep::Until(until) => {
                         schedule.at(until.0, OverloadJob::Wake { request: number, wait })
                     }

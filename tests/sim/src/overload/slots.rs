@@ -2,7 +2,7 @@
 
 use crate::kernel::Timer;
 use anser_proto::Tick;
-use anser_proto::drivers::overload::{ConcurrencyLimit, ServedAttempt};
+use anser_proto::drivers::overload::{ConcurrencyLimit, QueuePlace, QueueProgress, ServedAttempt};
 use anser_proto::drivers::retry::Attempt;
 use std::collections::VecDeque;
 
@@ -13,7 +13,10 @@ pub(super) struct ConnectionSlots {
     last_taken: u64,
     pub last_reply: u64,
     /// When a request last got a slot without a wait.
-    pub last_free: u64,
+    last_free: u64,
+    /// The number of requests that have been queued, and the highest number among them that has got a slot.
+    joined: u64,
+    front: u64,
     /// The requests that wait for a slot, with the numbers of their waits.
     pub waiting: VecDeque<(u64, u64)>,
     pub stall: Timer,
@@ -30,6 +33,27 @@ pub(super) struct HeldSlot {
 }
 
 impl ConnectionSlots {
+    pub fn join(&mut self) -> QueuePlace {
+        self.joined += 1;
+        QueuePlace { number: self.joined, front: self.front, last_free: Tick(self.last_free) }
+    }
+
+    pub fn progress(&self) -> QueueProgress {
+        QueueProgress {
+            front: self.front,
+            last_reply: Tick(self.last_reply),
+            latency_us: self.limit.latency_us(),
+        }
+    }
+
+    /// Records that the turn of the request with this number, which was queued at `since`, has come.
+    pub fn advance(&mut self, number: u64, since: u64, now: u64) {
+        self.front = self.front.max(number);
+        if since == now {
+            self.last_free = now;
+        }
+    }
+
     /// `None` if a slot may be taken. Otherwise the time at which the queue counts as stalled.
     pub fn full_until(&self, now: u64) -> Option<u64> {
         let stalled = self.last_taken + ConcurrencyLimit::STALL_US;

@@ -18,6 +18,8 @@ pub(super) enum Load {
     Closed { in_flight: u64 },
     /// It starts requests at random times, however many are in flight.
     Open { per_second: u64 },
+    /// It starts this many requests at once, and no others.
+    Burst { requests: u64 },
 }
 
 /// Three nodes and their clients.
@@ -41,7 +43,7 @@ impl OverloadWorld {
         let ids = record.roster.iter().map(|entry| entry.member.node).collect();
         let clients = Clients::new(scenario, omitted, ids, seed, &mut schedule);
         let mut world = OverloadWorld { schedule, nodes, clients, rng };
-        world.run(Load::Closed { in_flight: 0 }, SECOND);
+        world.run(Load::Burst { requests: 0 }, SECOND);
         world
     }
 
@@ -49,8 +51,8 @@ impl OverloadWorld {
     pub fn run(&mut self, load: Load, us: u64) -> Vec<End> {
         let until = self.schedule.now() + us;
         match load {
-            Load::Closed { in_flight } => {
-                (0..in_flight).for_each(|_| self.schedule.after(0, OverloadJob::Start))
+            Load::Closed { in_flight: requests } | Load::Burst { requests } => {
+                (0..requests).for_each(|_| self.schedule.after(0, OverloadJob::Start))
             }
             Load::Open { per_second } => {
                 let mut at = self.schedule.now();

@@ -4,7 +4,9 @@
 //! While a slot is free, a request needs no timer and no allocation.
 
 use anser_proto::Tick;
-use anser_proto::drivers::overload::{ConcurrencyLimit, ServedAttempt, SlotWait, SlotWaitStep};
+use anser_proto::drivers::overload::{
+    ConcurrencyLimit, QueuePlace, QueueProgress, ServedAttempt, SlotWait, SlotWaitStep,
+};
 use anser_proto::drivers::retry::Attempt;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -18,8 +20,9 @@ pub(crate) struct RequestSlots {
     /// The origin of the ticks.
     created: Instant,
     limit: Mutex<ConcurrencyLimit>,
-    /// The size of `limit`; read without the lock.
+    /// The size and the latency of `limit`; read without the lock.
     size: AtomicU64,
+    latency_us: AtomicU64,
     free: Semaphore,
     /// The slots that exist beyond `size`. They disappear when they return.
     excess: AtomicU64,
@@ -30,6 +33,9 @@ pub(crate) struct RequestSlots {
     last_free: AtomicU64,
     /// The tick at which a wait last ended without a slot, or 0.
     last_expired: AtomicU64,
+    /// The number of requests that have waited, and the highest number among them that has got a slot.
+    joined: AtomicU64,
+    front: AtomicU64,
     /// Held by the one waiting request that watches for stalls.
     stall_watch: tokio::sync::Mutex<()>,
 }
@@ -50,12 +56,15 @@ impl RequestSlots {
             created: Instant::now(),
             limit: Mutex::default(),
             size: AtomicU64::new(ConcurrencyLimit::SLOTS_MIN),
+            latency_us: AtomicU64::new(0),
             free: Semaphore::new(ConcurrencyLimit::SLOTS_MIN as usize),
             excess: AtomicU64::new(0),
             last_taken: AtomicU64::new(0),
             last_reply: AtomicU64::new(0),
             last_free: AtomicU64::new(0),
             last_expired: AtomicU64::new(0),
+            joined: AtomicU64::new(0),
+            front: AtomicU64::new(0),
             stall_watch: tokio::sync::Mutex::new(()),
         }
     }
@@ -72,10 +81,28 @@ impl RequestSlots {
         if let Ok(permit) = self.free.try_acquire() {
             return Ok(self.occupy(permit, false));
         }
-        let wait = SlotWait::new(micros(slice), micros(left), micros(latency), self.now());
         // Boxed, because few operations wait and this future would enlarge all of them.
-        let unsent = match Box::pin(self.wait(wait)).await {
-            Ok(slot) => return Ok(slot),
+        Box::pin(self.take_in_turn(slice, left, latency, may_have_long_links)).await
+    }
+
+    async fn take_in_turn(
+        &self,
+        slice: Duration,
+        left: Duration,
+        latency: Duration,
+        may_have_long_links: impl FnOnce() -> bool,
+    ) -> Result<RequestSlot<'_>, Attempt> {
+        let place = QueuePlace {
+            number: self.joined.fetch_add(1, Relaxed) + 1,
+            front: self.front.load(Relaxed),
+            last_free: Tick(self.last_free.load(Relaxed)),
+        };
+        let mut wait = SlotWait::new(micros(slice), micros(left), micros(latency), place, self.now());
+        let unsent = match self.wait(&mut wait).await {
+            Ok(slot) => {
+                self.front.fetch_max(place.number, Relaxed);
+                return Ok(slot);
+            }
             Err(unsent) => unsent,
         };
         // Without a long link, a high latency means a slow node, which a burst would overwhelm.
@@ -94,7 +121,7 @@ impl RequestSlots {
         (tick > 0).then(|| self.created.into_std() + Duration::from_micros(tick))
     }
 
-    async fn wait(&self, wait: SlotWait) -> Result<RequestSlot<'_>, Attempt> {
+    async fn wait(&self, wait: &mut SlotWait) -> Result<RequestSlot<'_>, Attempt> {
         tokio::select! {
             // The time limit comes first: a busy runtime may poll this long after the slot became free.
             biased;
@@ -105,9 +132,14 @@ impl RequestSlots {
     }
 
     /// Returns once the request must stop waiting.
-    async fn expire(&self, wait: SlotWait) -> Attempt {
+    async fn expire(&self, wait: &mut SlotWait) -> Attempt {
         loop {
-            match wait.check(Tick(self.last_reply.load(Relaxed)), self.now()) {
+            let progress = QueueProgress {
+                front: self.front.load(Relaxed),
+                last_reply: Tick(self.last_reply.load(Relaxed)),
+                latency_us: self.latency_us.load(Relaxed),
+            };
+            match wait.check(progress, self.now()) {
                 SlotWaitStep::Until(until) => {
                     sleep_until(self.created + Duration::from_micros(until.0)).await
                 }
@@ -147,6 +179,8 @@ impl RequestSlots {
         self.last_taken.store(taken.0, Relaxed);
         if !has_waited {
             self.last_free.store(taken.0, Relaxed);
+            // The numbers of the requests that have left an earlier queue are not ahead of the next one.
+            self.front.store(self.joined.load(Relaxed), Relaxed);
         }
         let is_light = ConcurrencyLimit::is_light(self.size.load(Relaxed), self.in_flight());
         RequestSlot { slots: self, taken, is_light, is_burst: false, has_waited }
@@ -175,6 +209,7 @@ impl RequestSlots {
         change(&mut limit);
         let new_size = limit.slots();
         self.size.store(new_size, Relaxed);
+        self.latency_us.store(limit.latency_us(), Relaxed);
         if new_size < old_size {
             self.excess.fetch_add(old_size - new_size, Relaxed);
         }
@@ -237,6 +272,7 @@ mod tests {
 
     const SLICE: Duration = Duration::from_millis(800);
     const MINUTE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(2);
 
     /// Sends 4,000 requests at once to a node that needs `service_ms` for each, one after another. Returns
     /// the longest latency, and the total time.
@@ -268,6 +304,40 @@ mod tests {
         assert!(longest < SLICE / 2, "{longest:?}");
     }
 
+    /// Sends requests at once, with the default timeout, to a node that serves one per millisecond. Returns
+    /// the time at which each was served, or else left the queue.
+    async fn burst_with_timeout(slots: &Arc<RequestSlots>, requests: u64) -> Vec<Result<Duration, Duration>> {
+        let sent = Arc::new(AtomicU64::new(0));
+        let started = Instant::now();
+        let tasks = (0..requests).map(|_| {
+            let slots = Arc::clone(slots);
+            let sent = Arc::clone(&sent);
+            tokio::spawn(async move {
+                let slot = slots.take(SLICE, TIMEOUT, Duration::ZERO, || false).await;
+                let slot = slot.map_err(|_| started.elapsed())?;
+                let left = TIMEOUT - started.elapsed();
+                sleep_until(started + Duration::from_millis(sent.fetch_add(1, Relaxed) + 1)).await;
+                slot.succeed(left);
+                Ok(started.elapsed())
+            })
+        });
+        join_all(tasks).await.into_iter().map(Result::unwrap).collect()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn burst_that_needs_most_of_its_timeout_succeeds_also_after_a_larger_one() {
+        let slots = Arc::new(RequestSlots::new());
+        for requests in [1700, 6000, 1700] {
+            let ends = burst_with_timeout(&slots, requests).await;
+            let served = ends.iter().flatten().count();
+            assert!(served >= 1700, "{served} of {requests}");
+            assert!(ends.iter().flatten().all(|time| *time < TIMEOUT));
+            // Most of the excess leaves early enough to try another node.
+            let late = ends.iter().filter(|end| end.is_err_and(|time| time > TIMEOUT * 2 / 3)).count();
+            assert!(late <= (ends.len() - served) / 10, "{late} of {requests}");
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn long_link_fills_within_a_few_round_trips() {
         let round_trip = Duration::from_millis(300);
@@ -291,7 +361,6 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn cold_burst_on_a_long_link_ends_within_the_default_timeout() {
-        const TIMEOUT: Duration = Duration::from_secs(2);
         for round_trip in [200, 400, 700].map(Duration::from_millis) {
             let slots = Arc::new(RequestSlots::new());
             let started = Instant::now();

@@ -7,10 +7,12 @@
 
 mod concurrency;
 pub mod early_refusal;
+mod slot_wait;
 mod throttle;
 
-pub use concurrency::{ConcurrencyLimit, ServedAttempt, SlotWait, SlotWaitStep};
+pub use concurrency::{ConcurrencyLimit, ServedAttempt};
 use core::time::Duration;
+pub use slot_wait::{QueuePlace, QueueProgress, SlotWait, SlotWaitStep};
 pub use throttle::{AdaptiveThrottle, RefusedAttempt};
 
 /// The time for which both ends of a client's connection expect an acknowledgement to be delayed, before QUIC

@@ -17,7 +17,7 @@ const SLOTS_MAX: u64 = 8192;
 /// The limit changes in steps of a slot divided by this number.
 const STEPS_PER_SLOT: u64 = 8;
 /// The usual timeout of a first attempt, however long its operation may take.
-const ATTEMPT_US_MAX: u64 = 800_000;
+pub(super) const ATTEMPT_US_MAX: u64 = 800_000;
 /// A new sample has the inverse of these weights in the two moving averages.
 const BASE_WEIGHT: u64 = 8;
 const AVERAGE_WEIGHT: u64 = 64;
@@ -29,8 +29,6 @@ const RAMP_ROUND_TRIPS: u64 = 8;
 const LONG_LINK_US_MIN: u64 = 20_000;
 /// After a request of a burst has timed out, no burst exceeds the limit for this long.
 const BURST_PAUSE_US: u64 = 60_000_000;
-/// A reply shows that its node is alive for twice the usual latency, and at least for this long.
-const ALIVE_US_MIN: u64 = 100_000;
 
 /// The number of slots. Its caller counts the requests in flight.
 #[derive(Clone, Copy, Debug, Default)]
@@ -70,6 +68,11 @@ impl ConcurrencyLimit {
     /// The most requests in flight.
     pub fn slots(&self) -> u64 {
         Self::SLOTS_MIN + self.steps / STEPS_PER_SLOT
+    }
+
+    /// The average latency of the recent requests; 0 before the first reply.
+    pub fn latency_us(&self) -> u64 {
+        self.average_us
     }
 
     /// Whether a request that starts now measures the base latency. `in_flight` includes it.
@@ -149,62 +152,6 @@ fn average(old_us: u64, sample_us: u64, weight: u64) -> u64 {
     if old_us == 0 { sample_us } else { old_us - old_us / weight + sample_us / weight }
 }
 
-/// The time limits of a request that waits for a slot. It keeps its place as long as the node replies.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct SlotWait {
-    since: Tick,
-    ends: Tick,
-    silence_us_max: u64,
-    /// How long a reply shows that the node is alive.
-    alive_us: u64,
-}
-
-/// The next step of a request that waits for a slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotWaitStep {
-    /// It waits, and checks again at this time.
-    Until(Tick),
-    /// It leaves a node that has stopped replying.
-    NodeSilent,
-    /// It leaves a node that replies, since it would be sent too late.
-    NodeOverloaded,
-}
-
-impl SlotWait {
-    /// The wait of an attempt with the timeout `slice_us`, at a node with this usual latency.
-    pub fn new(slice_us: u64, left_us: u64, latency_us: u64, now: Tick) -> SlotWait {
-        // In a long queue every request waits as long as it may, so the rest must suffice for its attempt.
-        let reserved_us = (left_us / 2).max(latency_us.saturating_add(latency_us / 2));
-        // The timeout of an update is all of its remaining time.
-        let silence_us_max = slice_us.min(latency_us.saturating_mul(2).max(ATTEMPT_US_MAX));
-        // An overloaded node keeps the client at its site, so a dead one must not pass for overloaded.
-        let alive_us = latency_us.saturating_mul(2).max(ALIVE_US_MIN).min(silence_us_max);
-        let ends = now.plus_us(left_us.saturating_sub(reserved_us));
-        SlotWait { since: now, ends, silence_us_max, alive_us }
-    }
-
-    /// Whether the request must be sent now, if at all.
-    pub fn is_due(&self, now: Tick) -> bool {
-        now >= self.ends
-    }
-
-    /// Decides whether the wait continues, given the time of the node's last reply.
-    pub fn check(&self, last_reply: Tick, now: Tick) -> SlotWaitStep {
-        let until = self.since.max(last_reply).plus_us(self.silence_us_max).min(self.ends);
-        if now < until {
-            return SlotWaitStep::Until(until);
-        }
-        // The silence counts only until the end of the wait. A runtime that runs this check late has not read
-        // the node's replies either.
-        if until.since_us(last_reply) >= self.alive_us {
-            SlotWaitStep::NodeSilent
-        } else {
-            SlotWaitStep::NodeOverloaded
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -255,28 +202,6 @@ mod tests {
             1,
         );
         assert_eq!(limit.slots(), ConcurrencyLimit::SLOTS_MIN);
-    }
-
-    #[test]
-    fn request_waits_while_the_node_replies_and_its_attempt_has_time() {
-        let at = |ms| Tick(0).plus_ms(ms);
-        for (latency_us, replied_ms, now_ms, expected) in [
-            (0, 0, 0, SlotWaitStep::Until(at(150))),
-            (0, 0, 150, SlotWaitStep::NodeSilent),
-            (0, 140, 150, SlotWaitStep::Until(at(290))),
-            (0, 990, 1000, SlotWaitStep::NodeOverloaded),
-            (0, 990, 1500, SlotWaitStep::NodeOverloaded),
-            (1_000_000, 490, 500, SlotWaitStep::NodeOverloaded),
-        ] {
-            let wait = SlotWait::new(150_000, 2_000_000, latency_us, at(0));
-            assert_eq!(wait.check(at(replied_ms), at(now_ms)), expected);
-        }
-    }
-
-    #[test]
-    fn node_that_has_died_during_the_wait_is_not_overloaded() {
-        let wait = SlotWait::new(800_000, 2_000_000, 1000, Tick(0));
-        assert_eq!(wait.check(Tick(500_000), Tick(1_000_000)), SlotWaitStep::NodeSilent);
     }
 
     #[test]
