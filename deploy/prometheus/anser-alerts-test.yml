@@ -315,7 +315,7 @@ tests:
           - exp_labels: {severity: ticket, job: anser, instance: n1}
             exp_annotations:
               summary: "n1 has refused Redis clients at its limit, `[redis] max_connections`"
-              what_to_do: "At the limit, the node refuses all new Redis clients. `CLIENT LIST` on an open connection shows the addresses of the others. Restart a client that leaks connections, or raise the limit."
+              what_to_do: "At the limit, the node refuses all new Redis clients. `CLIENT LIST` on an open connection shows the addresses of the others. Restart a client that leaks connections, set `[redis] idle_timeout`, or raise the limit."
       - {eval_time: 30m, alertname: AnserRedisConnectionLimit}
 
   - name: a refused command and a nearly full collection alert, and a probe does not

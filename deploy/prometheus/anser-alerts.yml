@@ -436,7 +436,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} has refused Redis clients at its limit, `[redis] max_connections`"
-          what_to_do: "At the limit, the node refuses all new Redis clients. `CLIENT LIST` on an open connection shows the addresses of the others. Restart a client that leaks connections, or raise the limit."
+          what_to_do: "At the limit, the node refuses all new Redis clients. `CLIENT LIST` on an open connection shows the addresses of the others. Restart a client that leaks connections, set `[redis] idle_timeout`, or raise the limit."
 
       - alert: AnserRedisCommandsRefused
         expr: increase(anser_redis_refusals_total{job="anser", reason!~"probe|unavailable|disk_full"}[15m]) > 0

@@ -43,6 +43,8 @@ pub struct Config {
     pub tls: Option<TlsFiles>,
     /// Most open connections.
     pub connections_max: usize,
+    /// The time after which an idle Redis connection is closed; `None` for never.
+    pub idle_timeout: Option<Duration>,
     /// The limit on the buffers of all connections together. The copies in transactions have the same limit.
     pub buffer_bytes_max: usize,
     /// The size limit of one collection's draft, which follows from the node's memory.
@@ -143,6 +145,7 @@ impl Default for Config {
             password_file: None,
             tls: None,
             connections_max: 10_000,
+            idle_timeout: None,
             buffer_bytes_max: 96 << 20,
             draft_bytes_max: usize::MAX,
             value_bytes_max: anser_model::key::VALUE_BYTES_MAX,

@@ -51,10 +51,12 @@ pub enum CloseReason {
     Unavailable,
     /// Its client uses Sentinel, and this node can no longer serve it.
     Failover,
+    /// It was idle for `[redis] idle_timeout`.
+    Idle,
 }
 
 impl CloseReason {
-    const ALL: [CloseReason; 10] = [
+    const ALL: [CloseReason; 11] = [
         CloseReason::Client,
         CloseReason::Protocol,
         CloseReason::Buffers,
@@ -65,6 +67,7 @@ impl CloseReason {
         CloseReason::Stall,
         CloseReason::Unavailable,
         CloseReason::Failover,
+        CloseReason::Idle,
     ];
 
     fn name(self) -> &'static str {
@@ -79,6 +82,7 @@ impl CloseReason {
             CloseReason::Stall => "stall",
             CloseReason::Unavailable => "unavailable",
             CloseReason::Failover => "failover",
+            CloseReason::Idle => "idle",
         }
     }
 }

@@ -8,6 +8,7 @@ mod dispatch;
 mod encoding;
 mod failed_reads;
 mod group;
+mod idle;
 mod keep_alive;
 mod lanes;
 mod long_write;
@@ -104,6 +105,7 @@ pub(crate) struct RedisConnection<S> {
     /// The session's writes at the time when the client last had all its replies.
     answered_writes: u64,
     login_deadline: Option<Instant>,
+    idle_deadline: Option<Instant>,
     timer: Option<Pin<Box<Sleep>>>,
 }
 
@@ -128,6 +130,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             batch_started: None,
             answered_writes: 0,
             login_deadline: None,
+            idle_deadline: None,
             timer: None,
         }
     }
@@ -467,6 +470,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         if self.socket.input.len() > BLOCKED_INPUT_BYTES_MAX {
             return Some(self.overflow("too many commands wait behind its blocking pop"));
         }
+        if self.has_idled_out() {
+            return Some(Turn::Abort(CloseReason::Idle));
+        }
         let reason = self.closing?;
         if self.pipeline.has_finished() && self.encoding.is_none() && self.socket.is_flushed() {
             return Some(Turn::Close(reason));
@@ -481,7 +487,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         // A client's timeout must not run out while its reply waits for that of a slow command.
         let batch_deadline = self.batch_started.map(|started| started + BATCH_AGE_MAX);
         let deadlines = [stall_deadline, batch_deadline, self.login_deadline, self.stall_check_deadline()];
-        let Some(deadline) = deadlines.into_iter().flatten().chain(self.keep_alive.due_at).min() else {
+        let deadlines = deadlines.into_iter().flatten().chain(self.idle_deadline);
+        let Some(deadline) = deadlines.chain(self.keep_alive.due_at).min() else {
             self.timer = None;
             return false;
         };

@@ -72,6 +72,7 @@ section!(Redis {
     cert: PathBuf,
     key: PathBuf,
     max_connections: NonZeroUsize,
+    idle_timeout: OrOff,
     max_wait: OrOff,
     advertise: HostPort,
     sentinel_name: String,

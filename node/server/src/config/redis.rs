@@ -20,6 +20,9 @@ const DRAFT_BYTES_MIN: u64 = 24 << 20;
 /// The bounds on `[redis] max_wait`. Below the minimum, commands would fail on a healthy cluster.
 const WAIT_MIN: Duration = Duration::from_millis(100);
 const WAIT_MAX: Duration = Duration::from_secs(600);
+/// The bounds on `[redis] idle_timeout`. `CONFIG GET timeout` reports it in seconds.
+const IDLE_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const IDLE_TIMEOUT_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 fn channel_scope(setting: ChannelsSetting) -> gateway::ChannelScope {
     match setting {
@@ -85,6 +88,7 @@ pub(super) fn validate(
         password_file: located("password_file", raw.password_file)?,
         tls,
         connections_max: raw.max_connections.map_or(usual.connections_max, |count| count.get()),
+        idle_timeout: raw.idle_timeout.map_or(Ok(usual.idle_timeout), validate_idle_timeout)?,
         buffer_bytes_max: usize::try_from(buffer_bytes).unwrap_or(usize::MAX),
         draft_bytes_max: usize::try_from(draft_bytes).unwrap_or(usize::MAX),
         value_bytes_max: node.max_value_bytes,
@@ -117,6 +121,14 @@ fn check_exposure(key: &str, address: Option<SocketAddr>, config: &gateway::Conf
         return Err(format!("[redis] development: allowed only on a loopback address, unlike {address}"));
     }
     Ok(())
+}
+
+fn validate_idle_timeout(OrOff(timeout): OrOff) -> Result<Option<Duration>, String> {
+    if timeout.is_none_or(|timeout| (IDLE_TIMEOUT_MIN..=IDLE_TIMEOUT_MAX).contains(&timeout)) {
+        return Ok(timeout);
+    }
+    let [min, max] = [IDLE_TIMEOUT_MIN, IDLE_TIMEOUT_MAX].map(duration::format);
+    Err(format!("[redis] idle_timeout: expected \"off\", or a duration from {min} to {max}"))
 }
 
 fn validate_wait(OrOff(wait): OrOff) -> Result<Duration, String> {

@@ -168,6 +168,7 @@ fn redis_gateway_is_off_and_strict_unless_configured() {
         ("ANSER_REDIS_PASSWORD_FILE", "passwords"),
         ("ANSER_REDIS_MAX_CONNECTIONS", "7"),
         ("ANSER_REDIS_MAX_WAIT", "500ms"),
+        ("ANSER_REDIS_IDLE_TIMEOUT", "5m"),
         ("ANSER_LIMITS_MAX_INFLIGHT", "1"),
     ];
     let redis = parse(GOOD, &environment).unwrap().gateway.unwrap();
@@ -180,6 +181,11 @@ fn redis_gateway_is_off_and_strict_unless_configured() {
     }
     assert_eq!((redis.connections_max, redis.requests_max), (7, 1));
     assert_eq!(redis.wait_max, Duration::from_millis(500));
+    assert_eq!((usual.idle_timeout, redis.idle_timeout), (None, Some(Duration::from_secs(300))));
+    assert_eq!(
+        parse(&on, &[("ANSER_REDIS_IDLE_TIMEOUT", "off")]).unwrap().gateway.unwrap().idle_timeout,
+        None
+    );
     assert_eq!(redis.password_file.as_deref(), Some(Path::new("/etc/anser/passwords")));
     assert!(redis.requires_login());
 }
@@ -220,6 +226,7 @@ fn unsafe_or_invalid_redis_settings_are_rejected() {
         ("127.0.0.1:6379", "conditional = \"yes\"", ["conditional", "`refuse` or `best_effort`"]),
         ("127.0.0.1:6379", "multi = \"yes\"", ["multi", "`auto`, `per_key`, `atomic`"]),
         ("127.0.0.1:6379", "max_connections = 0", ["max_connections", "nonzero"]),
+        ("127.0.0.1:6379", "idle_timeout = \"500ms\"", ["[redis] idle_timeout", "1s to 30d"]),
         ("127.0.0.1:6379", "max_wait = \"off\"", ["[redis] max_wait", "100ms to 10m"]),
         ("127.0.0.1:6379", "max_wait = \"1h\"", ["[redis] max_wait", "100ms to 10m"]),
     ] {

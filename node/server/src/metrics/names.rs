@@ -233,9 +233,10 @@ const COUNTERS: &[(&str, &str)] = &[
         "anser_redis_connections_closed_total",
         "Closed Redis connections, by reason: client; protocol for malformed input; buffers for unread \
          replies or too much input; access for a missing or lost login; handshake for TLS failures; \
-         failover for a client of Sentinel; gap for a subscriber that may have missed messages; stall for \
-         commands that waited through a stall; unavailable for a worker's command without a result, unless a \
-         shutdown or failover ends it; shutdown, also at the start of a decommission",
+         failover for a client of Sentinel; gap for a subscriber that may have missed messages; idle for \
+         the idle timeout; stall for commands that waited through a stall; unavailable for a worker's \
+         command without a result, unless a shutdown or failover ends it; shutdown, also at the start of \
+         a decommission",
     ),
     ("anser_redis_connections_rejected_total", "Redis connections rejected at the connection limit"),
     ("anser_redis_logins_total", "Password logins at the Redis gateway, by outcome"),

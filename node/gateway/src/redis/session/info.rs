@@ -210,7 +210,7 @@ pub(super) fn settings(config: &Config, patterns: &[Pattern]) -> Frame {
         ("port", config.reported_address().port().to_string()),
         ("proto-max-bulk-len", config.value_bytes_max.to_string()),
         ("save", String::new()),
-        ("timeout", "0".to_owned()),
+        ("timeout", config.idle_timeout.unwrap_or_default().as_secs().to_string()),
     ];
     let matching = settings
         .into_iter()
