@@ -4,7 +4,9 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import http from "node:http";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import * as anser from "../../wire/javascript/src/index.js";
+import { Transport } from "../../wire/javascript/src/transport.js";
 
 const BUSY = { status: 503, type: "urn:anser:problem:node-busy" };
 const UNKNOWN = { status: 504, type: "urn:anser:problem:unknown-outcome" };
@@ -84,6 +86,26 @@ check("the 503 of a proxy is unknown", async (fixture) => {
   await assert.rejects(bank.put("a", 1), anser.UnknownOutcome);
   await assert.rejects(bank.get("a"), anser.Unavailable);
   await assert.rejects(fixture.connect(await fixture.serve(503, BUSY)).put("a", 1), anser.Unavailable);
+});
+
+check("an upload that makes progress may outlast the limit on silence", async (fixture) => {
+  const body = new Uint8Array(64 * 2 ** 20);
+  const server = http.createServer(async (request, response) => {
+    let bytes = 0;
+    let pauses = 0;
+    for await (const chunk of request) {
+      bytes += chunk.length;
+      for (; pauses < Math.min(30, bytes >> 20); pauses++) await sleep(100);
+    }
+    response.writeHead(bytes === body.length ? 200 : 400).end();
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const transport = new Transport(undefined);
+  fixture.open.push(transport, server);
+  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+  const limits = { connectMaxMs: 30_000, sendBy: Infinity, silenceMaxMs: 2500 };
+  const exchange = { method: "PUT", path: "/", headers: {}, body, ...limits };
+  assert.equal((await transport.send(new URL(`http://127.0.0.1:${port}`), exchange)).status, 200);
 });
 
 check("a repeat ends while the replicas recognize it", async (fixture) => {

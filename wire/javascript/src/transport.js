@@ -25,6 +25,9 @@ import https from "node:https";
 /** Idle connections expire long before the node closes them. */
 const POOL = { keepAlive: true, maxSockets: 1024, maxFreeSockets: 64, timeout: 5000 };
 
+/** A larger body is written in slices, so that a slow upload does not count as silence. */
+const SLICE_BYTES = 64 * 1024;
+
 /** No connection was made, so the request cannot have had an effect. */
 export class NotSent extends Error {}
 
@@ -76,6 +79,7 @@ export class Transport {
     const request = (isSecure ? https : http).request(node, { method, path, headers, agent, signal });
     return new Promise((resolve, reject) => {
       let isSent = false;
+      let hasResponse = false;
       /** @param {Error} error */
       const fail = (error) => {
         clearTimeout(timer);
@@ -90,11 +94,20 @@ export class Transport {
         if (request.destroyed) return;
         // A busy event loop delays the timer.
         if (performance.now() > sendBy) return giveUp();
-        clearTimeout(timer);
-        timer = setTimeout(giveUp, silenceMaxMs);
         if (firstAttempt) request.setHeader("anser-first-sent-at-ms", `${firstAttempt.stamp()}`);
+        if (body) request.setHeader("content-length", `${body.length}`);
         isSent = true;
-        request.end(body);
+        upload(body);
+      };
+      /** @param {Uint8Array | undefined} rest */
+      const upload = (rest) => {
+        if (request.destroyed) return;
+        if (!hasResponse) {
+          clearTimeout(timer);
+          timer = setTimeout(giveUp, silenceMaxMs);
+        }
+        if (!rest || rest.length <= SLICE_BYTES) request.end(rest);
+        else request.write(rest.subarray(0, SLICE_BYTES), () => upload(rest.subarray(SLICE_BYTES)));
       };
       request.on("error", fail);
       request.on("socket", (socket) => {
@@ -102,6 +115,7 @@ export class Transport {
         else start();
       });
       request.on("response", (response) => {
+        hasResponse = true;
         clearTimeout(timer);
         const { statusCode: status = 0, headers } = response;
         resolve({ status, headers, chunks: chunksOf(response, silenceMaxMs) });

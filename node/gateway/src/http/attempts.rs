@@ -39,7 +39,7 @@ pub(super) fn attempt_of(
     }
     let attempt = DatedAttempt { is_repeat, first_sent_ms };
     if !attempt.fits_arrival(arrived_ms) {
-        return Err(Problem::wrong_time(arrived_ms));
+        return Err(Problem::wrong_time(arrived_ms, is_repeat));
     }
     Ok(Some(attempt))
 }

@@ -79,9 +79,14 @@ impl Problem {
     }
 
     /// The time of an attempt does not fit its arrival.
-    pub fn wrong_time(arrived_at_ms: u64) -> Problem {
-        let detail = "the request was delayed, or the client's clock differs from this node's; it had no \
-                      effect; correct Anser-First-Sent-At-Ms by `arrived_at_ms`";
+    pub fn wrong_time(arrived_at_ms: u64, is_repeat: bool) -> Problem {
+        let detail = if is_repeat {
+            "Anser-First-Sent-At-Ms is ahead of this node's clock; this repeat had no effect, but an earlier \
+             attempt may have been applied; repeat it later with the same time"
+        } else {
+            "the request was delayed, or the client's clock differs from this node's; it had no effect; \
+             correct Anser-First-Sent-At-Ms by `arrived_at_ms`"
+        };
         Problem { arrived_at_ms: Some(arrived_at_ms), ..Problem::new(Cause::BadClock, detail) }
     }
 

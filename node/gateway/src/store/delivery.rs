@@ -31,8 +31,8 @@ pub(super) struct StoreDelivery<'a> {
     pub start_by: Option<Instant>,
     /// Whether the request is a plain put or delete, instead of commands.
     pub is_put: bool,
-    /// Whether other nodes may send the write under the same request ID.
-    pub has_shared_id: bool,
+    /// Whether another node may have applied the write under the same request ID.
+    pub may_be_repeat: bool,
     /// `None` for the default.
     pub timeout: Option<Duration>,
     /// `None` if a write in doubt ends at its timeout.
@@ -83,7 +83,7 @@ impl<'a> StoreDelivery<'a> {
             bytes: 0,
             start_by,
             is_put: false,
-            has_shared_id: false,
+            may_be_repeat: false,
             timeout: None,
             persistence: None,
             kept_by: None,

@@ -82,7 +82,7 @@ impl Store {
                 RetryStep::Wait(wait) => Box::pin(tokio::time::sleep(wait)).await,
                 // A new timestamp would let it pass a register that has forgotten another node's attempt.
                 RetryStep::Reissue { node_ms: None }
-                    if delivery.has_shared_id && keyspace.is_linearizable =>
+                    if delivery.may_be_repeat && keyspace.is_linearizable =>
                 {
                     return Err(StoreError::Unknown(FORGOTTEN.to_owned()));
                 }

@@ -161,7 +161,7 @@ impl Scope {
         let delivery = StoreDelivery {
             is_write: true,
             is_put: true,
-            has_shared_id: shared_id.is_some(),
+            may_be_repeat: shared_id.is_some() && !self.is_first_attempt(),
             bytes: write.bytes(),
             ..self.read()
         };
@@ -221,7 +221,7 @@ impl Scope {
         };
         let delivery = StoreDelivery {
             is_write: true,
-            has_shared_id: shared_id.is_some(),
+            may_be_repeat: shared_id.is_some() && !self.is_first_attempt(),
             bytes: write.bytes(),
             ..self.read()
         };

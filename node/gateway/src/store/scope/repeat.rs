@@ -67,6 +67,11 @@ impl Scope {
         self.attempt.filter(|attempt| attempt.is_repeat)
     }
 
+    /// Whether the caller knows that no earlier attempt has been applied.
+    pub(super) fn is_first_attempt(&self) -> bool {
+        self.attempt.is_some_and(|attempt| !attempt.is_repeat)
+    }
+
     /// Keeps the timestamp of a first attempt within its period.
     pub(super) fn clamp_to_period(&self, issued: Hlc) -> Hlc {
         let Some(attempt) = self.attempt else { return issued };

@@ -1,6 +1,7 @@
 //! A repeat and its first attempt, in both orders, at a real register.
 
 use super::*;
+use crate::cause::Cause;
 use crate::store::fake::{self, WALL_MS};
 use anser_model::state::register::{
     ProposeStep, ProposingReplica, RECENT_MAX, RECENT_MS, Register, Room, Verdict,
@@ -23,6 +24,8 @@ struct Replica {
     refuses_extensions: bool,
     delays_next: bool,
     delayed: Option<Request>,
+    /// The timestamp of the latest put, which it refuses.
+    put_issued: Option<Hlc>,
 }
 
 impl Replica {
@@ -66,6 +69,10 @@ impl Replica {
     }
 
     fn answer(&mut self, request: &ClientRequest) -> Outcome {
+        if let ClientRequest::Put(put) = request {
+            self.put_issued = Some(put.issued);
+            return Outcome::Failed(Failure::TooOld);
+        }
         let ClientRequest::Execute(execute) = request else { panic!("{request:?}") };
         let request = execute.request.clone();
         if self.refuses_extensions && request.extension.is_some() {
@@ -152,9 +159,29 @@ fn late_first_attempt_does_not_follow_an_evicted_repeat() {
         (0..RECENT_MAX as u64).for_each(|seq| replica.borrow_mut().delete(seq));
         replica.borrow_mut().behind_ms = 0;
         let first = with_attempt(scope, false, first_sent_ms);
-        assert!(first.put_if(write, Condition::None).await.unwrap_err().is_unknown());
+        assert_eq!(first.put_if(write, Condition::None).await.unwrap_err().cause(), Cause::BadClock);
         assert_eq!(replica.borrow().register.entry(), None);
     });
+}
+
+#[test]
+fn first_attempt_that_a_busy_key_has_refused_gets_a_new_timestamp() {
+    after_delayed_attempt(async |replica, scope, write| {
+        replica.borrow_mut().delays_next = true;
+        with_attempt(scope, false, WALL_MS).put_if(write, Condition::None).await.unwrap();
+        assert!(replica.borrow().register.entry().is_some());
+    });
+}
+
+#[test]
+fn first_attempt_of_a_put_has_a_timestamp_in_its_period() {
+    for first_sent_ms in [WALL_MS - 5000, WALL_MS + 5000] {
+        after_delayed_attempt(async |replica, scope, write| {
+            with_attempt(scope, false, first_sent_ms).put(write, &ContextArg::Blind).await.unwrap_err();
+            let issued_ms = replica.borrow().put_issued.unwrap().ms();
+            assert!(issued_ms.abs_diff(first_sent_ms) < MARGIN_MS, "{issued_ms}");
+        });
+    }
 }
 
 #[test]
