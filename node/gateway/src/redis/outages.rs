@@ -117,6 +117,7 @@ impl<'a> OutageWait<'a> {
         let session = self.session;
         let may_end = match cause {
             Cause::DiskFull => sequel == Sequel::DueJob && session.removals.holds_due_job.get(),
+            Cause::Overloaded if sequel.has_only_copy() => true,
             _ => self.is_outage(cause),
         };
         if !may_end {
@@ -126,8 +127,8 @@ impl<'a> OutageWait<'a> {
             self.ends_at = Some(start_by.max(Instant::now() + DELAY_WAIT_MAX));
             session.removals.waiting_writes.update(|count| count + 1);
         }
-        // These libraries would drop their job, so only their connection limits the wait.
-        if self.ends_at.is_some() && matches!(sequel, Sequel::DueJob | Sequel::JobRecord) {
+        // Only the connection limits this wait.
+        if self.ends_at.is_some() && sequel.has_only_copy() {
             return Some(Instant::now() + DELAY_WAIT_MAX);
         }
         self.ends_at

@@ -85,9 +85,14 @@ impl StallDetector {
         end == Tick(0) || Tick(self.long_ended_at.load(SeqCst)) < end
     }
 
+    /// Whether a stall of any length has just ended.
+    pub(crate) fn has_just_ended(&self) -> bool {
+        self.has_ended_within_ms(RECOVERY_MS)
+    }
+
     /// Whether a brief stall has just ended, so that the requests of connected clients get another attempt.
     pub(crate) fn is_recovering(&self) -> bool {
-        self.has_ended_within_ms(RECOVERY_MS) && self.was_brief()
+        self.has_just_ended() && self.was_brief()
     }
 
     /// Changes at the end of each stall.

@@ -123,11 +123,11 @@ impl Store {
         attempt.map_err(|error| delivery.refusal(error, retry))
     }
 
-    /// Whether a brief stall has just ended. If so, it waits until the connections know whether their clients
-    /// have left.
+    /// Whether a brief stall has just ended. After any stall, it first waits until the connections know whether
+    /// their clients have left.
     pub(crate) async fn outwait_stall(&self) -> bool {
         let detector = self.0.sockets.detector();
-        if !detector.is_recovering() {
+        if !detector.has_just_ended() {
             return false;
         }
         let stall_end = detector.last_end();

@@ -49,15 +49,19 @@ pub(crate) enum Sequel {
     DueJob,
     /// It may replace data, so its client must be known to wait.
     Block,
-    /// A block that records a job. It also follows the pops of a [worker](super::workers) on its host, since
-    /// Celery pops on another connection.
+    /// The block with which Celery records a job that it has popped on another connection.
     JobRecord,
 }
 
 impl Sequel {
-    /// Whether the write undoes nothing if it runs after its client has given up.
+    /// Whether the write only adds a job, so that a late execution can at worst repeat that job.
     pub(crate) fn is_harmless_when_late(self) -> bool {
         matches!(self, Sequel::Addition | Sequel::DueJob | Sequel::JobRecord)
+    }
+
+    /// Whether the write is known to hold the only copy of a job, which its library drops after an error.
+    pub(crate) fn has_only_copy(self) -> bool {
+        matches!(self, Sequel::DueJob | Sequel::JobRecord)
     }
 }
 
@@ -159,10 +163,7 @@ impl Session {
             Sequel::Nothing => false,
             Sequel::Addition | Sequel::DueJob => true,
             Sequel::Block => self.is_known_waiting() && self.is_soon_after_removal(start_by),
-            Sequel::JobRecord => {
-                self.is_known_waiting()
-                    && (self.is_soon_after_removal(start_by) || self.follows_pop_of_host(start_by))
-            }
+            Sequel::JobRecord => self.is_known_waiting(),
         }
     }
 

@@ -55,9 +55,13 @@ impl Sentinel {
 
     /// Notes that a client is being sent to this gateway, whose node was just found ready.
     pub(super) fn expect(&self, visitor: Visitor) {
-        self.is_used.store(true, SeqCst);
         // The client connects before the monitor's next check.
         self.is_failing.store(false, SeqCst);
+        self.add_referral(visitor);
+    }
+
+    fn add_referral(&self, visitor: Visitor) {
+        self.is_used.store(true, SeqCst);
         lock(&self.referrals).add(visitor, Instant::now());
     }
 }

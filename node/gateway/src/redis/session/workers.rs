@@ -23,8 +23,8 @@ use tokio::time::Instant;
 
 /// Beyond this many hosts, those without a connection are forgotten early.
 const HOSTS_MAX: usize = 16_384;
-/// A worker records its job within this time after the pop, even on a busy machine.
-const JOB_RECORD_DELAY_MAX: Duration = Duration::from_secs(10);
+/// A host that has never recorded a job may still be Celery's, for this long after a pop.
+const FIRST_RECORD_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Failures of a connection belong to one outage if they are less than this apart.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
@@ -48,13 +48,39 @@ struct HostState {
     pop_attempts: usize,
     /// When a blocking pop last returned a job.
     last_pop: Option<Instant>,
+    /// Whether it [records its jobs](crate::redis::session::removals::Sequel::JobRecord).
+    records_jobs: bool,
+    /// The number of its connections whose latest blocking pop has returned a job.
+    connections_with_job: usize,
+    /// The number of those jobs whose record has not arrived.
+    unrecorded_jobs: usize,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
 
 impl HostState {
-    fn has_just_popped(&self) -> bool {
-        self.last_pop.is_some_and(|popped| popped.elapsed() < JOB_RECORD_DELAY_MAX)
+    fn new() -> HostState {
+        HostState {
+            connections: 0,
+            pop_attempts: 0,
+            last_pop: None,
+            records_jobs: false,
+            connections_with_job: 0,
+            unrecorded_jobs: 0,
+            remembered_until: Instant::now(),
+        }
+    }
+
+    /// Celery reads the reply to its pop only after its other commands, which may outwait an outage.
+    fn awaits_record(&self) -> bool {
+        let has_just_popped = self.last_pop.is_some_and(|popped| popped.elapsed() < FIRST_RECORD_DELAY_MAX);
+        self.unrecorded_jobs > 0 && (self.records_jobs || has_just_popped)
+    }
+
+    /// A worker that pops again, or leaves, no longer needs a record for its previous job.
+    fn release_job(&mut self) {
+        self.connections_with_job -= 1;
+        self.unrecorded_jobs = self.unrecorded_jobs.min(self.connections_with_job);
     }
 }
 
@@ -76,6 +102,8 @@ impl Drop for PopAttempt<'_> {
 struct BlockedConnection {
     hosts: Arc<WorkerHosts>,
     host: WorkerHost,
+    /// Whether its latest blocking pop has returned a job.
+    has_job: bool,
 }
 
 /// What one connection knows about its worker.
@@ -111,24 +139,46 @@ impl WorkerScope {
 }
 
 impl WorkerHosts {
-    fn add(self: &Arc<Self>, host: WorkerHost) -> BlockedConnection {
+    /// Changes the state of a host, which it adds if necessary.
+    fn update(&self, host: WorkerHost, change: impl FnOnce(&mut HostState)) {
         let mut hosts = lock(&self.states);
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&host) {
             hosts.retain(|_, state| state.connections > 0);
         }
-        let unknown =
-            HostState { connections: 0, pop_attempts: 0, last_pop: None, remembered_until: Instant::now() };
-        hosts.entry(host).or_insert(unknown).connections += 1;
-        BlockedConnection { hosts: Arc::clone(self), host }
+        change(hosts.entry(host).or_insert_with(HostState::new));
+    }
+}
+
+impl BlockedConnection {
+    fn new(hosts: &Arc<WorkerHosts>, host: WorkerHost) -> BlockedConnection {
+        hosts.update(host, |state| state.connections += 1);
+        BlockedConnection { hosts: Arc::clone(hosts), host, has_job: false }
+    }
+
+    fn take_job(&mut self) {
+        self.release_job();
+        self.has_job = true;
+        self.hosts.update(self.host, |state| {
+            state.last_pop = Some(Instant::now());
+            state.connections_with_job += 1;
+            state.unrecorded_jobs += 1;
+        });
+    }
+
+    fn release_job(&mut self) {
+        if std::mem::take(&mut self.has_job) {
+            self.hosts.update(self.host, HostState::release_job);
+        }
     }
 }
 
 impl Drop for BlockedConnection {
     fn drop(&mut self) {
-        if let Some(state) = lock(&self.hosts.states).get_mut(&self.host) {
+        self.release_job();
+        self.hosts.update(self.host, |state| {
             state.connections -= 1;
             state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
-        }
+        });
     }
 }
 
@@ -145,9 +195,9 @@ impl Session {
     /// Records that the client blocks for a job.
     pub(crate) fn record_blocking_pop(&self) {
         let Some(host) = self.worker_host() else { return };
-        let mut blocked = self.worker.blocked.borrow_mut();
-        if blocked.as_ref().is_none_or(|blocked| blocked.host != host) {
-            *blocked = Some(self.service.workers.add(host));
+        match &mut *self.worker.blocked.borrow_mut() {
+            Some(blocked) if blocked.host == host => blocked.release_job(),
+            blocked => *blocked = Some(BlockedConnection::new(&self.service.workers, host)),
         }
     }
 
@@ -161,28 +211,33 @@ impl Session {
 
     /// Whether a worker on the client's host may have taken a job that it has not recorded yet.
     pub(super) fn may_host_hold_job(&self) -> bool {
-        self.with_host_state(|state| state.pop_attempts > 0 || state.has_just_popped()).unwrap_or(false)
+        self.with_host_state(|state| state.pop_attempts > 0 || state.awaits_record()).unwrap_or(false)
     }
 
-    /// Whether the client may be a worker that has just got a job, in whichever keyspace.
-    pub(super) fn has_host_just_popped(&self) -> bool {
+    /// Whether the client may be a worker that has yet to record its job, in whichever keyspace.
+    pub(super) fn has_host_unrecorded_job(&self) -> bool {
         let own_address = self.client.address.ip();
         !self.may_give_up_silently()
             && lock(&self.service.workers.states)
                 .iter()
-                .any(|((address, _), state)| *address == own_address && state.has_just_popped())
+                .any(|((address, _), state)| *address == own_address && state.awaits_record())
     }
 
     /// Records that a blocking pop has returned a job.
     pub(crate) fn record_popped_job(&self) {
-        self.with_host_state(|state| state.last_pop = Some(Instant::now()));
+        if let Some(blocked) = &mut *self.worker.blocked.borrow_mut() {
+            blocked.take_job();
+        }
     }
 
-    /// Whether a block whose usual latest start is `start_by` has arrived soon after a pop by its host.
-    pub(super) fn follows_pop_of_host(&self, start_by: Instant) -> bool {
-        let last_pop = self.with_host_state(|state| state.last_pop).flatten();
-        last_pop
-            .is_some_and(|popped| start_by < popped + JOB_RECORD_DELAY_MAX + self.store().config().wait_max)
+    /// Notes the arrival of a job's record. Behind a load balancer, its worker may pop at another node.
+    pub(crate) fn note_job_record(&self) {
+        let Some(host) = self.worker_host() else { return };
+        self.service.workers.update(host, |state| {
+            state.records_jobs = true;
+            state.unrecorded_jobs = state.unrecorded_jobs.saturating_sub(1);
+            state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
+        });
     }
 
     /// Whether the client is a worker that is known to wait, and for which waiting is better than an error.

@@ -1,23 +1,22 @@
 //! Recognizes the block with which a worker records the job that it has popped.
 //!
 //! Celery stores the job in a hash and indexes it in a sorted set, under one name. It drops the job if that
-//! fails, so the block waits for disk space.
+//! fails, so the block waits for disk space. The block alone must identify it, since a load balancer may send it
+//! to another node than the pop.
 //!
 //! It is deliberately not a move. The worker would then take the whole backlog, and acknowledge tasks that
 //! fail because they cannot store their states, retries or successors.
 
 use super::combined::fixed_commands;
 use super::plan::Plan;
-use crate::redis::session::removals::Sequel;
 use anser_model::types::operation::{Command, MapCommand, SortedSetCommand};
 
-/// Whether a plan has that form, and follows the pop of a job by its client.
-pub(super) fn records_job(plan: &Plan<'_>) -> bool {
-    has_form_of_record(plan) && plan.session.follows_removal(Sequel::JobRecord, plan.start_by)
-}
+/// A property of each message of Celery. It stands behind the message's body.
+const MESSAGE_PROPERTY: &[u8] = br#""delivery_tag""#;
 
-fn has_form_of_record(plan: &Plan<'_>) -> bool {
-    if plan.items.len() != 2 {
+/// Whether a plan is such a block.
+pub(super) fn records_job(plan: &Plan<'_>) -> bool {
+    if plan.items.len() != 2 || plan.session.may_give_up_silently() {
         return false;
     }
     let commands = plan.items.iter().filter_map(fixed_commands).flatten().map(|(_, command)| command);
@@ -26,5 +25,6 @@ fn has_form_of_record(plan: &Plan<'_>) -> bool {
     else {
         return false;
     };
-    matches!((&members[..], &fields[..]), ([(member, _)], [(field, _)]) if member == field)
+    let ([(member, _)], [(field, value)]) = (&members[..], &fields[..]) else { return false };
+    member == field && value.windows(MESSAGE_PROPERTY.len()).rev().any(|text| text == MESSAGE_PROPERTY)
 }

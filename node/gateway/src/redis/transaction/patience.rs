@@ -91,6 +91,9 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     let mut outage_wait = OutageWait::new(plan.session, worker_scope);
     let mut room_wait = RoomWait::new(plan.session);
     let sequel = if may_restart { sequel_of(plan) } else { Sequel::Nothing };
+    if sequel == Sequel::JobRecord {
+        plan.session.note_job_record();
+    }
     loop {
         let result = commit::across_keys(plan).await;
         if result.is_ok() {

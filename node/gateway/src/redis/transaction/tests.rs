@@ -145,6 +145,11 @@ fn request(line: &str) -> Request {
     line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()
 }
 
+/// The block with which Celery records a job.
+fn job_record() -> [Request; 2] {
+    ["ZADD index 1 tag", r#"HSET unacked tag [{"body":"","properties":{"delivery_tag":"tag"}}]"#].map(request)
+}
+
 fn eval(source: &str, keys: &str) -> Request {
     ["EVAL".into(), source.to_owned().into()].into_iter().chain(request(keys)).collect()
 }

@@ -50,7 +50,7 @@ pub(crate) async fn answer(session: &Session, query: SentinelQuery) -> Frame {
 }
 
 /// Chooses the client's master, and tells that gateway to expect it: a ready peer that the port prefers,
-/// otherwise this gateway while its node is ready, or has just handed a job to the client's host.
+/// otherwise this gateway while its node is ready, or has handed the client's host a job that it has not recorded.
 async fn refer(session: &Session) -> Option<RedisAddress> {
     let store = session.store();
     let visitor = session.visitor();
@@ -69,11 +69,15 @@ async fn refer(session: &Session) -> Option<RedisAddress> {
         store.ask_peer(peer, GatewayRequest::Expect(visitor), peers::TIMEOUT_MS).await;
         return Some(address);
     }
-    // A pop can succeed before the node counts as ready again. Without a master, Celery would drop that job.
-    if !is_ready && !session.has_host_just_popped() {
+    let sentinel = &session.service.sentinel;
+    if is_ready {
+        sentinel.expect(visitor);
+    } else if session.has_host_unrecorded_job() {
+        // Without a master, Celery would drop that job.
+        sentinel.add_referral(visitor);
+    } else {
         return None;
     }
-    session.service.sentinel.expect(visitor);
     Some(store.config().sentinel.address.clone())
 }
 

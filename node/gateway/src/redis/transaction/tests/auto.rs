@@ -5,7 +5,7 @@
 //! See "Blocks that cannot be transactions" in the manual.
 
 use super::threads::{Fault, run_with_faults};
-use super::{Client, Request, Setup, eval, is_error, request};
+use super::{Client, Request, Setup, eval, is_error, job_record, request};
 use anser_model::types::operation::{COMMANDS_MAX, Command, TransactionCommand};
 use anser_proto::Version;
 use anser_proto::client::{ClientRequest, Failure};
@@ -136,18 +136,13 @@ fn only_the_block_with_which_a_worker_records_its_job_outwaits_full_disks() {
     let fault = move |execute: &ExecuteRequest| {
         (lacks_room.get() && execute.request.adds_data()).then_some(Fault::Refusal(Failure::DiskFull))
     };
-    let record = || ["ZADD index 1 tag", "HSET unacked tag job"].map(request);
-    run_with_faults(fault, async |[mut worker, mut recorder, mut stranger, _], _| {
-        for client in [&mut worker, &mut recorder] {
-            client.run("CLIENT SETINFO LIB-NAME redis-py").await;
-        }
-        worker.run("RPUSH jobs a b").await;
-        worker.run("BRPOP jobs 1").await;
-        sleep(Duration::from_secs(15)).await;
+    run_with_faults(fault, async |[mut recorder, mut stranger, ..], _| {
+        // Its pop has reached another node.
+        recorder.run("CLIENT SETINFO LIB-NAME redis-py").await;
         is_full.set(true);
-        assert!(is_error(&recorder.exec(record()).await, "OOM"), "the last pop is old");
-        worker.run("BRPOP jobs 1").await;
-        assert!(is_error(&stranger.exec(record()).await, "OOM"));
+        assert!(is_error(&stranger.exec(job_record()).await, "OOM"));
+        let index = ["ZADD index 1 tag", "HSET articles tag text"].map(request);
+        assert!(is_error(&recorder.exec(index).await, "OOM"));
         let schedule = ["ZADD scheduled 1 new", "HSET job:new state scheduled"].map(request);
         assert!(is_error(&recorder.exec(schedule).await, "OOM"));
         let operator = async {
@@ -155,7 +150,7 @@ fn only_the_block_with_which_a_worker_records_its_job_outwaits_full_disks() {
             assert_eq!(stranger.run("EXISTS unacked").await, Frame::Integer(0));
             is_full.set(false);
         };
-        let (recorded, ()) = tokio::join!(recorder.exec(record()), operator);
+        let (recorded, ()) = tokio::join!(recorder.exec(job_record()), operator);
         assert_eq!(recorded, Frame::Array(vec![Frame::Integer(1); 2]));
     });
 }
@@ -185,8 +180,7 @@ fn record_of_a_job_outlasts_a_stall_and_the_failures_after_it() {
                 sleep(Duration::from_secs(20)).await;
                 failure.set(None);
             };
-            let record = ["ZADD index 1 tag", "HSET unacked tag job"].map(request);
-            let (recorded, ()) = tokio::join!(recorder.exec(record), faults);
+            let (recorded, ()) = tokio::join!(recorder.exec(job_record()), faults);
             assert_eq!(recorded, Frame::Array(vec![Frame::Integer(1); 2]));
         });
     }

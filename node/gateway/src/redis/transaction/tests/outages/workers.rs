@@ -1,14 +1,16 @@
 //! The commands of a worker outwait an outage, on every connection from its host.
 
-use super::super::eval;
 use super::super::threads::{Fault, run_with_faults};
+use super::super::{eval, job_record};
 use super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, request, run, send};
 use crate::redis::session::sentinel::monitor;
 use crate::redis::session::workers::await_first_quorum;
+use crate::store::fake;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::gateway::Visitor;
 use anser_proto::objection::Objection;
 use anser_resp::Frame;
+use std::cell::Cell;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep};
@@ -74,7 +76,7 @@ fn client_of_sentinel_waits_on_a_failing_node_to_record_its_job() {
         start_worker(popper, child).await;
         popper.run("BRPOP jobs 1").await;
         fail_master(outage, Onset::Refusal);
-        let reply = child.exec(["ZADD index 1 job", "HSET unacked job a"].map(request)).await;
+        let reply = child.exec(job_record()).await;
         assert_eq!(reply, Frame::Array(vec![Frame::Integer(1); 2]));
     });
 }
@@ -158,6 +160,41 @@ fn failing_node_names_itself_only_to_a_host_that_has_just_got_a_job() {
 }
 
 #[test]
+fn failing_node_names_itself_to_celery_until_its_job_is_recorded_or_given_up() {
+    for ending in ["record", "next pop", "departure"] {
+        run(async |popper, other, _| {
+            popper.run(HANDSHAKE).await;
+            other.run(HANDSHAKE).await;
+            other.exec(job_record()).await;
+            popper.run("BRPOP jobs 1").await;
+            other.fake.is_serving.set(false);
+            sleep(Duration::from_secs(100)).await;
+            assert!(!other.run("SENTINEL MASTERS").await.is_error(), "{ending}");
+            other.fake.is_serving.set(true);
+            match ending {
+                "record" => drop(other.exec(job_record()).await),
+                "next pop" => drop(popper.run("BRPOP empty 1").await),
+                _ => popper.stream.shutdown().await.unwrap(),
+            }
+            sleep(Duration::from_secs(1)).await;
+            other.fake.is_serving.set(false);
+            assert!(other.run("SENTINEL MASTERS").await.is_error(), "{ending}");
+        });
+    }
+}
+
+#[test]
+fn record_of_a_job_makes_its_host_a_worker_at_a_node_that_has_seen_no_pop() {
+    run(async |recorder, other, outage| {
+        recorder.run(HANDSHAKE).await;
+        other.run(HANDSHAKE).await;
+        recorder.exec(job_record()).await;
+        outage.begin(Onset::Refusal, 100);
+        assert_eq!(other.run("SET result done").await, Frame::OK);
+    });
+}
+
+#[test]
 fn error_is_sent_if_a_resend_could_repeat_a_write() {
     run(async |child, popper, outage| {
         refer(outage);
@@ -171,7 +208,8 @@ fn error_is_sent_if_a_resend_could_repeat_a_write() {
 
 #[test]
 fn command_of_a_worker_outlasts_a_brief_stall_and_a_long_one_closes_its_connection() {
-    for (stall_s, output) in [(12, ":1\r\n"), (60, "")] {
+    for (stall_s, may_close) in [(12, false), (60, true)] {
+        let has_closed = Cell::new(false);
         // The stall meets each phase of the wait.
         for offset_ms in (0..2500).step_by(200) {
             run(async |popper, child, outage| {
@@ -183,9 +221,11 @@ fn command_of_a_worker_outlasts_a_brief_stall_and_a_long_one_closes_its_connecti
                 sleep(Duration::from_secs(40)).await;
                 _ = child.stream.shutdown().await;
                 let received = remaining_output(child).await;
-                assert!(received == output || received == ":1\r\n", "{stall_s} s at {offset_ms}: {received}");
+                assert!(["", ":1\r\n"].contains(&&*received), "{stall_s} s at {offset_ms}: {received}");
+                has_closed.update(|has_closed| has_closed || received.is_empty());
             });
         }
+        assert_eq!(has_closed.get(), may_close, "{stall_s} s");
     }
 }
 
@@ -201,9 +241,21 @@ fn record_of_a_job_outwaits_a_long_outage_with_a_long_stall() {
                 sleep(Duration::from_millis(20_000 + offset_ms)).await;
                 popper.fake.stall(Duration::from_secs(60));
             };
-            let record = ["ZADD index 1 job", "HSET unacked job a"].map(request);
-            let (reply, ()) = tokio::join!(child.exec(record), stalling);
+            let (reply, ()) = tokio::join!(child.exec(job_record()), stalling);
             assert_eq!(reply, Frame::Array(vec![Frame::Integer(1); 2]), "{offset_ms}");
+        });
+    }
+}
+
+#[test]
+fn overloaded_node_sheds_a_block_unless_it_records_a_job() {
+    let other_block = ["ZADD index 1 tag", "HSET articles tag text"].map(request);
+    for (block, waits) in [(job_record(), true), (other_block, false)] {
+        run(async |client, _, outage| {
+            client.run(HANDSHAKE).await;
+            fake::overload(&outage.service.upgrade().unwrap().store);
+            outage.begin(Onset::UnseenContention, 200);
+            assert_eq!(client.exec(block).await == Frame::Array(vec![Frame::Integer(1); 2]), waits);
         });
     }
 }
