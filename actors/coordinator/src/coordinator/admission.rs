@@ -81,7 +81,7 @@ impl Coordinator {
         requester: &mut Requester,
     ) -> Result<(), Failure> {
         let class = class(requester.kind, demand.level, keyspace_info);
-        let permit = self.view.shedder.admit(class, demand.bytes, demand.is_in_doubt);
+        let permit = self.view.shedder.admit(class, keyspace_info.id, demand.bytes, demand.is_in_doubt);
         requester.permit = Some(permit.ok_or(Failure::Overloaded)?);
         Ok(())
     }

@@ -9,9 +9,12 @@
 //!
 //! Invariant: nothing is refused before either usage has exceeded [`USAGE_START`], or while a class has less
 //! than the minimum limit in flight. A refused request has no effect.
+//!
+//! Invariant (I-612): a keyspace is not shed while it has less than an equal share of its class's limit.
 
+use alloc::vec::Vec;
 use anser_machine::Op;
-use anser_model::Level;
+use anser_model::{KeyspaceId, Level};
 use anser_proto::Tick;
 use core::mem;
 
@@ -71,6 +74,7 @@ impl SheddingClass {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Permit {
     class: SheddingClass,
+    keyspace: KeyspaceId,
     weight: u64,
 }
 
@@ -85,6 +89,8 @@ pub(crate) struct Shedder {
 struct Limiter {
     /// The weight of the requests in flight.
     load: u64,
+    /// The same for each keyspace that has any, in the order of their IDs.
+    keyspace_loads: Vec<(KeyspaceId, u64)>,
     limit: Option<u64>,
     /// The usage under light load, which is high on a distant path. No limit can lower it, so the thresholds
     /// apply to the rest of the time limit.
@@ -126,24 +132,34 @@ impl Shedder {
         Shedder { limit_min: limit_min.max(1).into(), limiters: Default::default() }
     }
 
-    /// Admits a request with `bytes` of payload, unless its class is at the limit.
-    pub fn admit(&mut self, class: SheddingClass, bytes: usize, is_in_doubt: bool) -> Option<Permit> {
+    /// Admits a request with `bytes` of payload, unless its class is at the limit and its keyspace has its
+    /// share of that.
+    pub fn admit(
+        &mut self,
+        class: SheddingClass,
+        keyspace: KeyspaceId,
+        bytes: usize,
+        is_in_doubt: bool,
+    ) -> Option<Permit> {
         let weight = (1 + (bytes / BYTES_PER_WEIGHT) as u64).min(self.limit_min.div_ceil(LARGE_REQUESTS_MIN));
         let limiter = self.limiter(class);
         let factor = if is_in_doubt { IN_DOUBT_FACTOR } else { 1 };
-        if limiter.limit.is_some_and(|limit| limiter.load >= limit * factor) {
+        if limiter
+            .limit
+            .is_some_and(|limit| limiter.load >= limit * factor && limiter.has_share(keyspace, limit))
+        {
             return None;
         }
-        limiter.load += weight;
+        limiter.add_load(keyspace, weight);
         limiter.window.load_max = limiter.window.load_max.max(limiter.load);
-        Some(Permit { class, weight })
+        Some(Permit { class, keyspace, weight })
     }
 
     /// Releases the permit of a request that was admitted at `since`, and had until `answer_by`.
     pub fn finish(&mut self, permit: Permit, since: Tick, answer_by: Tick, now: Tick) {
         let limit_min = self.limit_min;
         let limiter = self.limiter(permit.class);
-        limiter.load = limiter.load.saturating_sub(permit.weight);
+        limiter.remove_load(permit.keyspace, permit.weight);
         if since >= limiter.lowered_at {
             limiter.record(permit.weight, now.since_us(since), answer_by.since_us(since), now);
             limiter.close_window_if_due(limit_min, now);
@@ -163,6 +179,36 @@ impl Shedder {
 }
 
 impl Limiter {
+    /// Whether a keyspace has an equal share of `limit` in flight, among the keyspaces that have requests.
+    fn has_share(&self, keyspace: KeyspaceId, limit: u64) -> bool {
+        let own = self.position(keyspace).ok().and_then(|index| self.keyspace_loads.get(index));
+        own.is_some_and(|(_, load)| load * self.keyspace_loads.len() as u64 >= limit)
+    }
+
+    fn position(&self, keyspace: KeyspaceId) -> Result<usize, usize> {
+        self.keyspace_loads.binary_search_by_key(&keyspace, |(id, _)| *id)
+    }
+
+    fn add_load(&mut self, keyspace: KeyspaceId, weight: u64) {
+        self.load += weight;
+        let index = self.position(keyspace).unwrap_or_else(|index| {
+            self.keyspace_loads.insert(index, (keyspace, 0));
+            index
+        });
+        if let Some((_, load)) = self.keyspace_loads.get_mut(index) {
+            *load += weight;
+        }
+    }
+
+    fn remove_load(&mut self, keyspace: KeyspaceId, weight: u64) {
+        self.load = self.load.saturating_sub(weight);
+        let Ok(index) = self.position(keyspace) else { return };
+        match self.keyspace_loads.get_mut(index) {
+            Some((_, load)) if *load > weight => *load -= weight,
+            _ => _ = self.keyspace_loads.remove(index),
+        }
+    }
+
     fn record(&mut self, weight: u64, latency_us: u64, time_limit_us: u64, now: Tick) {
         let window = &mut self.window;
         if window.requests == 0 {

@@ -4,6 +4,7 @@ use super::*;
 use std::collections::VecDeque;
 
 const WRITES: SheddingClass = SheddingClass { is_read: false, is_local: false };
+const FLOOD: KeyspaceId = KeyspaceId(2);
 const TIME_LIMIT_MS: u64 = 800;
 const LIMIT_MIN: u32 = 32;
 
@@ -45,7 +46,7 @@ impl Model {
         for _ in 0..load.per_second * seconds {
             self.now = self.now.plus_us(1_000_000 / load.per_second);
             self.finish_due(&mut outcomes);
-            let Some(permit) = self.shedder.admit(WRITES, load.bytes, false) else {
+            let Some(permit) = self.shedder.admit(WRITES, FLOOD, load.bytes, false) else {
                 outcomes.refused += 1;
                 continue;
             };
@@ -117,7 +118,8 @@ fn batches_between_idle_times_are_not_refused() {
     for batch in 0..10 {
         let since = model.now.plus_ms(10_000);
         model.now = since.plus_ms(TIME_LIMIT_MS / 2);
-        let permits: Vec<Permit> = (0..200).filter_map(|_| model.shedder.admit(WRITES, 0, false)).collect();
+        let permits: Vec<Permit> =
+            (0..200).filter_map(|_| model.shedder.admit(WRITES, FLOOD, 0, false)).collect();
         assert_eq!(permits.len(), 200, "batch {batch}");
         for permit in permits {
             model.shedder.finish(permit, since, since.plus_ms(TIME_LIMIT_MS), model.now);
@@ -176,7 +178,7 @@ fn other_classes_are_not_limited() {
     let mut model = Model::new();
     model.run(Load { delay_ms: 60_000, ..HALF }, 10);
     let mut admitted = |kind, level| {
-        (0..1000).filter_map(|_| model.shedder.admit(SheddingClass::of(kind, level), 0, false)).count()
+        (0..1000).filter_map(|_| model.shedder.admit(SheddingClass::of(kind, level), FLOOD, 0, false)).count()
     };
     assert!(admitted(Op::Delete, Level::EachQuorum) <= LIMIT_MIN as usize);
     assert_eq!(admitted(Op::Put, Level::LocalQuorum), 1000);
@@ -187,6 +189,23 @@ fn other_classes_are_not_limited() {
 fn writes_in_doubt_have_a_bounded_reserve() {
     let mut shedder = Shedder::new(LIMIT_MIN);
     shedder.limiter(WRITES).limit = Some(40);
-    let admitted = |is_in_doubt| (0..1000).filter_map(|_| shedder.admit(WRITES, 0, is_in_doubt)).count();
+    let admitted =
+        |is_in_doubt| (0..1000).filter_map(|_| shedder.admit(WRITES, FLOOD, 0, is_in_doubt)).count();
     assert_eq!([false, true, false].map(admitted), [40, 40, 0]);
+}
+
+#[test]
+fn keyspace_is_not_shed_below_an_equal_share_of_the_limit() {
+    let mut shedder = Shedder::new(LIMIT_MIN);
+    shedder.limiter(WRITES).limit = Some(60);
+    let fill = |shedder: &mut Shedder, keyspace| -> Vec<Permit> {
+        (0..1000).filter_map(|_| shedder.admit(WRITES, keyspace, 0, false)).collect()
+    };
+    let permits = [FLOOD, KeyspaceId(3), KeyspaceId(1), FLOOD].map(|keyspace| fill(&mut shedder, keyspace));
+    assert_eq!(permits.each_ref().map(Vec::len), [60, 30, 20, 0]);
+    // A keyspace without requests no longer lowers the shares.
+    for permit in permits[1].iter().chain(&permits[2]) {
+        shedder.finish(*permit, Tick(0), Tick(1), Tick(0));
+    }
+    assert_eq!(fill(&mut shedder, KeyspaceId(4)).len(), 30);
 }
