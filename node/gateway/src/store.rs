@@ -8,6 +8,7 @@
 mod abandoned;
 mod access;
 mod acknowledgements;
+mod admission;
 mod bulk_writes;
 mod catalogue;
 mod channels;
@@ -16,10 +17,12 @@ mod delivery;
 mod doubt;
 mod error;
 mod exchange;
+mod fair_semaphore;
 #[cfg(test)]
 pub(crate) mod fake;
 mod first_attempt;
 mod identities;
+mod keyspace_limits;
 mod large_reads;
 mod lock_sightings;
 mod mailbox;
@@ -38,6 +41,7 @@ mod walk;
 
 pub(crate) use abandoned::{Abandonment, GiveWaySignal, KeyClaim, WriteKind, WriteSet, WriteTarget};
 pub(crate) use access::OpenedConnection;
+pub(crate) use admission::{Admission, PipelineShare};
 pub use catalogue::{Keyspace, KeyspaceTraits};
 pub(crate) use delivery::transfer_time;
 pub use error::StoreError;

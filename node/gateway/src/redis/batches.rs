@@ -13,7 +13,9 @@ use super::commit_hold::CommitHold;
 use super::copy_budget::{CopyBudget, Reservation};
 use crate::auth::Caller;
 use crate::cause::Cause;
-use crate::store::{GiveWaySignal, Keyspace, PERSISTENCE, PartDelivery, Persistence, Store, StoreError};
+use crate::store::{
+    Admission, GiveWaySignal, Keyspace, PERSISTENCE, PartDelivery, Persistence, Store, StoreError,
+};
 use anser_evaluator::batch::{
     self, BatchCall, BatchHost, CallFailure, CallOutcome, ErrorScope, Evaluated, HoldOrder,
 };
@@ -28,7 +30,7 @@ use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{SemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -233,7 +235,7 @@ struct Runner<'a> {
     /// The current batch counts as advancing until then. Once that time has passed, it never does again.
     advances_until: Cell<Instant>,
     memory: Reservation,
-    admission: RefCell<Option<SemaphorePermit<'a>>>,
+    admission: RefCell<Option<Admission>>,
     hold: Option<CommitHold>,
 }
 
@@ -255,7 +257,7 @@ impl<'a> Runner<'a> {
     /// Waits for admission, unless the task has it.
     async fn admit(&self, start_by: Instant) -> Result<(), StoreError> {
         if self.admission.borrow().is_none() {
-            let admitted = self.context.store.admit_transaction(start_by).await?;
+            let admitted = self.context.store.admit_transaction(&self.context.keyspace, start_by).await?;
             self.admission.replace(Some(admitted));
         }
         Ok(())

@@ -205,7 +205,7 @@ mod tests {
         fake::run(coordinator(COMMANDS_MAX), async |store, caller, _| {
             let keyspace = store.keyspace(0).unwrap();
             let start_by = Instant::now() + Duration::from_millis(10);
-            let all_admission = store.admit(usize::MAX, start_by).await.unwrap();
+            let all_admission = store.admit(keyspace.id, usize::MAX, start_by).await.unwrap();
             let late = async {
                 let command = Command::from(GroupCommand::Acknowledge(vec![StreamId::MIN]).on("g".into()));
                 let key = Key::new("s").unwrap();

@@ -39,6 +39,10 @@ pub(crate) struct FakeNode {
     pub delay: Cell<Duration>,
     /// The time that a write needs. One that has less fails as overloaded near its deadline.
     pub round_time: Cell<Duration>,
+    /// The time for which each request occupies the node, which serves them in their order of arrival.
+    pub service_time: Cell<Duration>,
+    /// When the node will have served its queue.
+    free_at: Cell<Instant>,
     pub is_serving: Cell<bool>,
     /// Whether the failure detector sees the replicas. Otherwise their silence is an outage.
     pub are_replicas_up: Cell<bool>,
@@ -95,6 +99,13 @@ impl FakeNode {
         for reply in self.held.take() {
             post(&self.mailboxes, reply);
         }
+    }
+
+    /// Returns the time until a new request has been served.
+    fn queue_request(&self) -> Duration {
+        let now = Instant::now();
+        self.free_at.set(self.free_at.get().max(now) + self.service_time.get());
+        self.free_at.get() - now
     }
 
     fn reply(&self, reply: Envelope) {
@@ -162,7 +173,8 @@ impl GatewayHost for FakeSession {
                 let body = reply(Outcome::Failed(Failure::Overloaded)).unwrap();
                 self.node.reply_after(time, Envelope { body, ..envelope });
             } else if let Some(body) = (self.node.coordinator.borrow_mut())(request) {
-                self.node.reply_after(self.node.delay.get() + round_time, Envelope { body, ..envelope });
+                let time = self.node.queue_request() + self.node.delay.get() + round_time;
+                self.node.reply_after(time, Envelope { body, ..envelope });
             }
         }
         self.node.batches.borrow_mut().push(requests);
@@ -281,6 +293,8 @@ pub(crate) fn run_with(
             is_serving: Cell::new(false),
             are_replicas_up: Cell::new(false),
             round_time: Cell::default(),
+            service_time: Cell::default(),
+            free_at: Cell::new(Instant::now()),
             cluster_version: Cell::new(Version::NEWEST),
             is_holding: Cell::new(false),
             held: RefCell::default(),

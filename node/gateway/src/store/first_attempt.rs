@@ -2,6 +2,7 @@
 //!
 //! Invariant: a request whose first attempt fails continues in [`Store::run`], as if that had sent it.
 
+use super::admission::Admission;
 use super::delivery::{RequestStart, StoreDelivery};
 use super::exchange::ReplySlot;
 use super::{Executed, Keyspace, Persistence, Store, StoreError, acknowledgements};
@@ -24,14 +25,7 @@ pub(crate) struct BatchTime {
 /// A request whose first attempt has been sent. It is admitted until this is dropped.
 pub(crate) struct FirstAttempt {
     start: RequestStart,
-    store: Store,
-    permits: u32,
-}
-
-impl Drop for FirstAttempt {
-    fn drop(&mut self) {
-        self.store.node_wide().admission.free.add_permits(self.permits as usize);
-    }
+    _admission: Admission,
 }
 
 /// The commands of one request, with the client that sends them.
@@ -66,8 +60,7 @@ impl Store {
         {
             return None;
         }
-        let permits = self.permits_for(delivery.bytes);
-        let admitted = self.node_wide().admission.free.try_acquire_many(permits).ok()?;
+        let admission = self.try_admit(keyspace.id, delivery.bytes)?;
         let node = &self.0.exchange.node;
         let (rid, issued) = self.node_wide().identities.issue_after(time.wall_ms, || node.wall_ms());
         let first = Request { rid, issued, retry: false, commands: commands.to_vec(), extension: None };
@@ -75,12 +68,7 @@ impl Store {
         let deadline = time.tick.plus_us(timeout.as_micros() as u64);
         let envelope = self.authorized(&delivery, Store::execution(keyspace, key, first), deadline).ok()?;
         self.0.exchange.send_to_slot(envelope, slot);
-        admitted.forget();
-        Some(FirstAttempt {
-            start: RequestStart { rid, issued, at: time.tick },
-            store: self.clone(),
-            permits,
-        })
+        Some(FirstAttempt { start: RequestStart { rid, issued, at: time.tick }, _admission: admission })
     }
 
     /// The result of a request of `count` commands, if the reply to its first attempt has one.

@@ -7,10 +7,10 @@
 //! linearizable write that is then in doubt gets that time again, within its
 //! [`Persistence`](super::Persistence). [Slow replicas](super::slowness) get longer attempts.
 
+use super::admission::Admission;
 use super::confirmations::ConfirmingDriver;
 use super::delivery::{RequestStart, StoreDelivery};
 use super::doubt::{Delay, Doubt, Expiry};
-use super::large_reads::KeyReads;
 use super::{Store, StoreError};
 use crate::cause::Cause;
 use crate::stalls::DEPARTURE_WAIT;
@@ -21,14 +21,10 @@ use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryRoute, RetryStep};
 use anser_proto::{Body, Envelope, Role, Tick};
 use std::mem::take;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 const FORGOTTEN: &str = "the key no longer remembers requests of its age";
-/// A request counts as one more for each multiple of this size, which bounds the bytes in flight.
-const BYTES_PER_PERMIT: usize = 8 << 10;
 
 impl Store {
     /// Runs a request. `request` builds an attempt from the request ID, the timestamp and the `retry` flag.
@@ -162,46 +158,9 @@ impl Store {
         }
     }
 
-    async fn admit_if_needed(
-        &self,
-        delivery: &StoreDelivery<'_>,
-    ) -> Result<Option<SemaphorePermit<'_>>, StoreError> {
+    async fn admit_if_needed(&self, delivery: &StoreDelivery<'_>) -> Result<Option<Admission>, StoreError> {
         let Some(start_by) = delivery.start_by else { return Ok(None) };
-        self.admit(delivery.bytes, start_by).await.map(Some)
-    }
-
-    /// Waits, in order of arrival, until the gateway's share of the coordinator has room.
-    pub(super) async fn admit(
-        &self,
-        bytes: usize,
-        start_by: Instant,
-    ) -> Result<SemaphorePermit<'_>, StoreError> {
-        let permits = self.permits_for(bytes);
-        let free = &self.node_wide().admission.free;
-        if let Ok(admitted) = free.try_acquire_many(permits) {
-            return Ok(admitted);
-        }
-        let _waiting = Waiting::count(self);
-        let admitted = Box::pin(self.wait_to_start(start_by, free.acquire_many(permits)));
-        admitted.await?.map_err(|_closed| StoreError::WaitedTooLong)
-    }
-
-    /// The part of the gateway's share that a request of this size takes.
-    pub(super) fn permits_for(&self, bytes: usize) -> u32 {
-        let permits = (1 + bytes / BYTES_PER_PERMIT).min(self.config().requests_max);
-        u32::try_from(permits).unwrap_or(u32::MAX)
-    }
-
-    /// Waits, in order of arrival, until the large reads in flight leave room for one more.
-    pub(super) async fn admit_read(
-        &self,
-        read: KeyReads<'_>,
-        start_by: Instant,
-    ) -> Result<Option<SemaphorePermit<'_>>, StoreError> {
-        let large_reads = &self.node_wide().large_reads;
-        let Some(cost) = large_reads.cost(read) else { return Ok(None) };
-        let _waiting = Waiting::count(self);
-        Box::pin(self.wait_to_start(start_by, large_reads.admit(read, cost))).await
+        self.admit(delivery.keyspace.id, delivery.bytes, start_by).await.map(Some)
     }
 
     /// Waits for something that a request needs before it has any effect. Fails at `start_by`, and if the
@@ -263,24 +222,6 @@ impl Store {
         }
         // The gateway learns of a new keyspace just before the coordinator does.
         if matches!(attempt, Attempt::Denied(Failure::UnknownKeyspace)) { Attempt::NotReady } else { attempt }
-    }
-}
-
-/// Counts a request until it is admitted or dropped.
-struct Waiting<'a>(&'a Store);
-
-impl Waiting<'_> {
-    fn count(store: &Store) -> Waiting<'_> {
-        store.metrics().requests_waiting.increment(1);
-        store.node_wide().admission.waiting.fetch_add(1, Relaxed);
-        Waiting(store)
-    }
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.metrics().requests_waiting.decrement(1);
-        self.0.node_wide().admission.waiting.fetch_sub(1, Relaxed);
     }
 }
 

@@ -7,6 +7,7 @@ mod repeat;
 pub use repeat::DatedAttempt;
 
 use super::delivery::StoreDelivery;
+use super::fair_semaphore::FairPermit;
 use super::large_reads::{self, KeyReads};
 use super::{Keyspace, Store, StoreError};
 use crate::auth::Caller;
@@ -31,7 +32,6 @@ use anser_proto::replace::EXPIRES_NEVER;
 use bytes::Bytes;
 use idempotency::{Precondition, request_id};
 use std::time::Duration;
-use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep, timeout_at};
 
 const UNEXPECTED_REPLY: &str = "the coordinator sent an unexpected reply";
@@ -295,9 +295,9 @@ impl Scope {
         outcome.into_page().ok_or_else(|| StoreError::Refused(Cause::Internal, UNEXPECTED_REPLY.to_owned()))
     }
 
-    async fn page_turn(&self) -> Result<SemaphorePermit<'_>, StoreError> {
-        let turn = timeout_at(self.start_by(), self.store.node_wide().pages.acquire()).await;
-        turn.ok().and_then(Result::ok).ok_or(StoreError::WaitedTooLong)
+    async fn page_turn(&self) -> Result<FairPermit<'_>, StoreError> {
+        let turn = self.store.node_wide().pages.acquire(self.keyspace.id, 1);
+        timeout_at(self.start_by(), turn).await.map_err(|_| StoreError::WaitedTooLong)
     }
 
     /// The end of the wait for admission of a request that is due now.

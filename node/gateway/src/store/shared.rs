@@ -4,7 +4,9 @@
 //! limit per thread, since one busy connection could then use only a part of it.
 
 use super::abandoned::AbandonedWrites;
+use super::admission::RequestPermits;
 use super::bulk_writes::BulkWrites;
+use super::fair_semaphore::FairSemaphore;
 use super::identities::Identities;
 use super::large_reads::LargeReads;
 use super::lock_sightings::LockSightings;
@@ -15,8 +17,8 @@ use crate::config::Config;
 use crate::metrics::Metrics;
 use anser_quic::LogLimiter;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
-use tokio::sync::{Mutex, Semaphore};
+use std::sync::atomic::AtomicU64;
+use tokio::sync::Mutex;
 
 /// Most scan pages in flight. A replica refuses more than about 40, from all nodes together.
 pub(crate) const PAGES_MAX: usize = 16;
@@ -37,7 +39,7 @@ pub(super) struct NodeWide {
     pub lock_sightings: LockSightings,
     pub abandoned: Arc<AbandonedWrites>,
     pub late_threads: LateThreads,
-    pub pages: Semaphore,
+    pub pages: FairSemaphore,
     /// Held while a keyspace is being created.
     pub creation: Mutex<()>,
     /// The tick at which to ask the node again whether it serves.
@@ -50,14 +52,6 @@ pub(super) struct NodeWide {
     pub warnings: LogLimiter<(&'static str, String)>,
 }
 
-/// The gateway's share of the coordinators. Every request changes it, so it has its own cache lines.
-#[repr(align(128))]
-pub(super) struct RequestPermits {
-    pub free: Semaphore,
-    /// The number of requests that wait for permits.
-    pub waiting: AtomicUsize,
-}
-
 impl SharedStore {
     /// Creates the state. It starts no task, and so needs no runtime. `writer` must be random, since it makes
     /// request IDs unique.
@@ -66,16 +60,13 @@ impl SharedStore {
             metrics: Metrics::register(),
             authenticator: Authenticator::new(&config, secrets, Arc::clone(&mailboxes.tls)),
             identities: Identities::new(writer),
-            admission: RequestPermits {
-                free: Semaphore::new(config.requests_max),
-                waiting: AtomicUsize::new(0),
-            },
+            admission: RequestPermits::new(config.requests_max),
             large_reads: LargeReads::new(),
             bulk_writes: BulkWrites::default(),
             lock_sightings: LockSightings::default(),
             abandoned: Arc::default(),
             late_threads: LateThreads::new(mailboxes.threads()),
-            pages: Semaphore::new(PAGES_MAX),
+            pages: FairSemaphore::new(PAGES_MAX),
             creation: Mutex::new(()),
             serving_until: AtomicU64::new(0),
             slow_until: AtomicU64::new(0),

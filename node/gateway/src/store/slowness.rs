@@ -51,11 +51,6 @@ impl Store {
         self.are_writes_slow() && !self.has_admission_queue()
     }
 
-    /// Whether any request waits for admission.
-    pub(crate) fn has_admission_queue(&self) -> bool {
-        self.node_wide().admission.waiting.load(Relaxed) > 0
-    }
-
     /// The time for a request of a batch that would usually get `timeout`.
     pub(crate) fn step_timeout(&self, part: &Part, timeout: Duration) -> Duration {
         use TransactionCommand::{Apply, Stage};

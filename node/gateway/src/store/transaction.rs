@@ -3,6 +3,7 @@
 //! Invariant: a transaction is admitted once, as a whole. Its requests could otherwise wait for admission
 //! behind those that wait for its keys.
 
+use super::admission::Admission;
 use super::delivery::{StoreDelivery, transfer_time};
 use super::{Executed, Keyspace, Persistence, Store, StoreError};
 use crate::auth::Caller;
@@ -18,7 +19,6 @@ use anser_proto::consensus::limits::TransactionLimit;
 use anser_proto::drivers::transaction::{Part, PartError, RunEnding, Step, TransactionDriver};
 use futures_util::future::join_all;
 use std::time::Duration;
-use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
 /// A transaction is admitted like a request of this size, since its own is not known in advance.
@@ -35,7 +35,7 @@ pub(crate) struct Locks<'a> {
     start_by: Instant,
     /// The time limit of each request.
     timeout: Duration,
-    admitted: Option<SemaphorePermit<'a>>,
+    admitted: Option<Admission>,
 }
 
 /// How the request of a transaction is sent.
@@ -91,7 +91,7 @@ impl Store {
         start_by: Instant,
     ) -> Result<Locks<'_>, StoreError> {
         self.check_transaction(&caller, &keyspace)?;
-        let admitted = self.admit_transaction(start_by).await?;
+        let admitted = self.admit_transaction(&keyspace, start_by).await?;
         let driver = self.driver(self.stamp());
         let timeout = self.config().request_timeout;
         Ok(Locks { store: self, caller, keyspace, driver, start_by, timeout, admitted: Some(admitted) })
@@ -100,9 +100,10 @@ impl Store {
     /// Waits until `start_by` for the admission of one transaction at a time.
     pub(crate) async fn admit_transaction(
         &self,
+        keyspace: &Keyspace,
         start_by: Instant,
-    ) -> Result<SemaphorePermit<'_>, StoreError> {
-        self.admit(ADMITTED_BYTES, start_by).await
+    ) -> Result<Admission, StoreError> {
+        self.admit(keyspace.id, ADMITTED_BYTES, start_by).await
     }
 
     /// The node's monotonic clock.

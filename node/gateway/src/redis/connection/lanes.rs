@@ -39,6 +39,10 @@ impl<T> Lanes<T> {
         !self.ready.is_empty()
     }
 
+    pub(super) fn ready_keys(&self) -> usize {
+        self.ready.len()
+    }
+
     /// The keys that are ready or running.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Key> {
         self.queues.keys()

@@ -6,6 +6,7 @@
 
 mod publications;
 mod requests;
+mod share;
 
 use super::failed_reads::FailedReads;
 use super::group::{self, RequestSizes};
@@ -18,7 +19,7 @@ use super::work::{self, Form, Origin, Work};
 use crate::redis::outcome;
 use crate::redis::session::{Session, protected_keys, unexpected_reply};
 use crate::redis::transaction::{self, ScriptCall};
-use crate::store::{BatchTime, StoreError};
+use crate::store::{BatchTime, PipelineShare, StoreError};
 use anser_model::Key;
 use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
 use anser_resp::{Action, Combine, Frame, Render};
@@ -56,6 +57,8 @@ pub(super) struct Pipeline {
     open_reads: OpenReads,
     lanes: Lanes<Work>,
     window: PipelineWindow,
+    /// Set while the keyspace lacks room for the requests.
+    share: Option<PipelineShare>,
     sent: SentRequests,
     tasks: Tasks<Finished>,
     is_at_barrier: bool,
@@ -79,6 +82,7 @@ impl Pipeline {
             open_reads: OpenReads::default(),
             lanes: Lanes::new(Work::position),
             window: PipelineWindow::new(),
+            share: None,
             sent: SentRequests::default(),
             tasks: Tasks::new(),
             is_at_barrier: false,
@@ -240,9 +244,11 @@ impl Pipeline {
             return true;
         }
         let mut time = None;
+        let running_max = self.running_max();
         // Replies leave in order, so one slow key holds back all later ones, and starting more would only add
         // to them. If nothing runs, one request starts anyway: the held replies may wait for it.
         while self.lanes.has_ready()
+            && self.running() < running_max
             && self.window.available() > 0
             && (self.replies.bytes() < HELD_BYTES_MAX || self.is_nothing_running())
         {
@@ -345,6 +351,9 @@ impl Pipeline {
             self.replies.fill(ticket, frame, self.session.protocol());
         }
         self.end_open_reads();
+        if self.share.is_some() {
+            self.update_share();
+        }
         has_finished.then_some(collected_bytes)
     }
 

@@ -22,6 +22,10 @@ impl<T> Tasks<T> {
         self.first.is_none() && self.others.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        usize::from(self.first.is_some()) + self.others.len()
+    }
+
     pub(super) fn push(&mut self, task: impl Future<Output = T> + 'static) {
         match self.first {
             None => self.first = Some(Box::pin(task)),

@@ -1,6 +1,7 @@
 //! Tests of whole connections, with a stream in memory and a scripted coordinator.
 
 mod conversations;
+mod floods;
 mod idle;
 mod large_replies;
 mod sentinel;

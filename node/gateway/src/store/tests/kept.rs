@@ -109,9 +109,10 @@ fn requests_in_doubt_leave_the_admission_to_others() {
         let in_doubt = (0..store.config().requests_max).map(|_| wait_for(store, caller, TAKE, HOUR));
         let admission = async {
             sleep(Duration::from_secs(1)).await;
-            assert!(store.admit(0, Instant::now()).await.is_err());
+            let keyspace = store.keyspace(0).unwrap().id;
+            assert!(store.admit(keyspace, 0, Instant::now()).await.is_err());
             sleep(Duration::from_secs(10)).await;
-            drop(store.admit(usize::MAX / 2, Instant::now()).await.unwrap());
+            drop(store.admit(keyspace, usize::MAX / 2, Instant::now()).await.unwrap());
             answer.set(done);
         };
         let (results, ()) = tokio::join!(futures_util::future::join_all(in_doubt), admission);

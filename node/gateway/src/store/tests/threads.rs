@@ -8,14 +8,16 @@ use crate::refusals::Refusals;
 use crate::store::fake::{self, FakeNode, WALL_MS, done};
 use crate::store::large_reads::KeyReads;
 use crate::store::{Keyspace, PAGES_MAX, Scope, SharedStore, Store, StoreError, Walk};
+use anser_model::ring::{Change, ChangeId, Properties};
 use anser_model::types::operation::{Command, SetCommand};
-use anser_model::{Hlc, Key, KeyspaceId, NodeId};
+use anser_model::{Hlc, Key, KeyspaceId, KeyspaceName, NodeId};
+use anser_proto::client::{Failure, Outcome};
 use anser_proto::gateway::{GatewayReply, GatewayRequest, gateway_of};
 use anser_proto::{Body, Envelope};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// In virtual time, a pause ends once no task can run.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -205,5 +207,29 @@ fn reply_of_a_peer_reaches_the_thread_that_asked() {
         };
         let (of_first, of_second, ()) = tokio::join!(ask(first), ask(second), answer_second);
         assert_eq!([of_first, of_second], [None, Some(described)]);
+    });
+}
+
+#[test]
+fn scan_takes_its_turn_among_the_waiting_pages_of_another_keyspace() {
+    let config = Config { requests_max: 2 * PAGES_MAX, ..fake::config() };
+    let denial = |_: &_| fake::reply(Outcome::Failed(Failure::NotAllowed));
+    fake::run_with(config, denial, async |store, caller, fake| {
+        let name = KeyspaceName::new("db1").unwrap();
+        let change = Change::CreateKeyspace { name, properties: Properties::default() };
+        fake.join(fake::record().next(ChangeId(1), &change).unwrap().unwrap());
+        fake.delay.set(PAUSE);
+        let started = Instant::now();
+        let scan = async |index: u32| {
+            let scope = Scope::new(store, caller, &store.keyspace(index).unwrap());
+            assert!(Walk::new(&scope, 0).step().await.is_err());
+            started.elapsed()
+        };
+        let neighbour = async {
+            sleep(PAUSE / 2).await;
+            scan(0).await
+        };
+        let (_, time) = tokio::join!(join_all([1; 8 * PAGES_MAX].map(scan)), neighbour);
+        assert_eq!(time, 2 * PAUSE);
     });
 }

@@ -96,6 +96,11 @@ impl Pipeline {
         self.sent.table.is_empty() && self.tasks.is_empty()
     }
 
+    /// The number of running requests, scripts and barriers.
+    pub(super) fn running(&self) -> usize {
+        self.sent.table.len() + self.tasks.len()
+    }
+
     pub(super) fn send(&mut self, group: CommandGroup, start_by: Instant, time: &BatchTime) {
         let slot = self.sent.inbox.slot(self.sent.table.vacant_key());
         if let Some(sent) = self.session.send_at_once(&group.key, &group.commands, start_by, time, slot) {

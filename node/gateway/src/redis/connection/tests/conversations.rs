@@ -90,7 +90,7 @@ fn converse(fault: Fault, test: impl AsyncFnOnce(&mut Client, &FakeNode)) {
     });
 }
 
-fn record_with(keyspace: &str) -> Record {
+pub(super) fn record_with(keyspace: &str) -> Record {
     let name = KeyspaceName::new(keyspace).unwrap();
     let change = Change::CreateKeyspace { name, properties: Properties::default() };
     fake::record().next(ChangeId(1), &change).unwrap().unwrap()

@@ -86,8 +86,10 @@ fn commit_in_doubt_leaves_the_admission_to_others() {
         let store = outage.service.upgrade().unwrap().store.clone();
         let admission = async {
             sleep(Duration::from_secs(20)).await;
+            let keyspace = store.keyspace(0).unwrap();
             // A transaction takes nine permits.
-            let all = (0..store.config().requests_max / 9).map(|_| store.admit_transaction(Instant::now()));
+            let all = (0..store.config().requests_max / 9)
+                .map(|_| store.admit_transaction(&keyspace, Instant::now()));
             assert!(futures_util::future::join_all(all).await.iter().all(Result::is_ok));
         };
         let (reply, ()) = tokio::join!(worker.run("LMOVE jobs active LEFT LEFT"), admission);
