@@ -310,8 +310,3 @@ pub(crate) fn run_with(
         test(&store, &caller, &fake).await;
     });
 }
-
-/// Lets the gateway count as overloaded, since a request waits for admission.
-pub(crate) fn overload(store: &Store) {
-    store.node_wide().admission.waiting.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-}

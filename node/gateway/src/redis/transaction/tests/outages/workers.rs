@@ -5,7 +5,7 @@ use super::super::{eval, job_record};
 use super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, request, run, send};
 use crate::redis::session::sentinel::monitor;
 use crate::redis::session::workers::await_first_quorum;
-use crate::store::fake;
+use anser_model::KeyspaceId;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::gateway::Visitor;
 use anser_proto::objection::Objection;
@@ -253,7 +253,8 @@ fn overloaded_node_sheds_a_block_unless_it_records_a_job() {
     for (block, waits) in [(job_record(), true), (other_block, false)] {
         run(async |client, _, outage| {
             client.run(HANDSHAKE).await;
-            fake::overload(&outage.service.upgrade().unwrap().store);
+            let mut flood = outage.service.upgrade().unwrap().store.claim_share(KeyspaceId(1));
+            flood.report_held(usize::MAX);
             outage.begin(Onset::UnseenContention, 200);
             assert_eq!(client.exec(block).await == Frame::Array(vec![Frame::Integer(1); 2]), waits);
         });
