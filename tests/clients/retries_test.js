@@ -24,6 +24,8 @@ Date.now = () => dateNow() + skippedMs;
 class Fixture {
   /** The URL of each request. @type {string[]} */
   asked = [];
+  /** The chunks of the requests' bodies. @type {string[]} */
+  bodies = [];
   /** The `timeout` of the latest request. */
   timeoutMs = Infinity;
   /** The `attempt` and the time of each request that had them. @type {[string, number][]} */
@@ -46,7 +48,8 @@ class Fixture {
       if (attempt) this.attempts.push([attempt, Number(request.headers["anser-first-sent-at-ms"])]);
       skippedMs += takesMs;
       response.statusCode = status;
-      request.on("end", () => response.end(typeof body === "string" ? body : JSON.stringify(body))).resume();
+      request.on("end", () => response.end(typeof body === "string" ? body : JSON.stringify(body)));
+      request.on("data", (chunk) => this.bodies.push(String(chunk)));
     });
     await once(server.listen(0, "127.0.0.1"), "listening");
     this.open.push(server);
@@ -106,6 +109,16 @@ check("an upload that makes progress may outlast the limit on silence", async (f
   const limits = { connectMaxMs: 30_000, sendBy: Infinity, silenceMaxMs: 2500 };
   const exchange = { method: "PUT", path: "/", headers: {}, body, ...limits };
   assert.equal((await transport.send(new URL(`http://127.0.0.1:${port}`), exchange)).status, 200);
+});
+
+check("a put sends the value that its buffer had at the call", async (fixture) => {
+  const db = new anser.Client({ urls: [await fixture.serve(504, UNKNOWN), await fixture.serve(200, {})] });
+  fixture.open.unshift(db);
+  const buffer = Uint8Array.of(97);
+  const putting = db.keyspace("files", anser.BYTES).put("a", buffer);
+  buffer.fill(98);
+  await putting;
+  assert.deepEqual(fixture.bodies, ["a", "a"]);
 });
 
 check("a repeat ends while the replicas recognize it", async (fixture) => {

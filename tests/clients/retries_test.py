@@ -67,6 +67,25 @@ class Retries(unittest.TestCase):
     def asked(self) -> list[str]:
         return [url for url, _ in self.requests]
 
+    def test_upload_that_makes_progress_may_outlast_the_limit_on_silence(self) -> None:
+        class Handler(BaseHTTPRequestHandler):
+            def do_PUT(self) -> None:
+                for mebibyte in range(int(self.headers["Content-Length"]) >> 20):
+                    self.rfile.read(1 << 20)
+                    time.sleep(0.1 if mebibyte < 30 else 0)
+                self.send_response_only(200)
+                self.end_headers()
+                self.wfile.write(b"{}")
+
+        async def upload(url: str) -> None:
+            async with anser.AsyncClient(anser.Cluster([url]), timeout=0.5, retry_for=0) as db:
+                await db.keyspace("files", anser.BYTES).put("a", bytes(64 << 20))
+
+        server = self.enterContext(HTTPServer(("127.0.0.1", 0), Handler))
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        with patch("anser.retries.UPLOAD_S_PER_BYTE", 0):
+            asyncio.run(upload(f"http://127.0.0.1:{server.server_port}"))
+
     def test_503_of_a_proxy_is_unknown(self) -> None:
         bank = self.connect(self.serve(503, "upstream reset"))
         self.assertRaises(anser.UnknownOutcome, bank.put, "a", 1)

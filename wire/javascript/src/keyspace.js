@@ -78,7 +78,8 @@ export class Keyspace {
    */
   async put(key, value, options = {}) {
     checkOptions(options, ["consistency", "context", "ifRevision", "ttlMs", "expiresAtMs"]);
-    return await this.#write("PUT", key, options, encodeValue(value, this.#codec));
+    // A copy, since a repeat must have the same body even if the caller reuses its buffer.
+    return await this.#write("PUT", key, options, new Uint8Array(encodeValue(value, this.#codec)));
   }
 
   /**

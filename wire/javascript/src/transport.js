@@ -117,6 +117,8 @@ export class Transport {
       request.on("response", (response) => {
         hasResponse = true;
         clearTimeout(timer);
+        // After an early refusal, the peer may never read the rest of the body.
+        response.on("close", () => request.writableEnded || request.destroy());
         const { statusCode: status = 0, headers } = response;
         resolve({ status, headers, chunks: chunksOf(response, silenceMaxMs) });
       });

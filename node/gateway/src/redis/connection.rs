@@ -210,6 +210,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
         self.is_paused = self.must_pause();
         self.session.is_backlogged.set(self.is_backlogged());
+        self.pipeline.limit_ends = None;
         if self.is_paused || self.stall_check.is_some() {
             self.needs_input = false;
         } else {
@@ -487,7 +488,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         // A client's timeout must not run out while its reply waits for that of a slow command.
         let batch_deadline = self.batch_started.map(|started| started + BATCH_AGE_MAX);
         let deadlines = [stall_deadline, batch_deadline, self.login_deadline, self.stall_check_deadline()];
-        let deadlines = deadlines.into_iter().flatten().chain(self.idle_deadline);
+        let deadlines =
+            deadlines.into_iter().flatten().chain(self.idle_deadline).chain(self.pipeline.limit_ends);
         let Some(deadline) = deadlines.chain(self.keep_alive.due_at).min() else {
             self.timer = None;
             return false;

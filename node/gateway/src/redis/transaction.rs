@@ -346,12 +346,11 @@ impl MultiBlock {
             Ok(requires_transaction) => requires_transaction,
             Err(why) => return aborted(&why),
         };
-        if session.store().may_have_abandoned_writes() {
-            let result = patience::outwait_abandoned(session, arrival).await;
-            let again = async |_| patience::outwait_abandoned(session, arrival).await;
-            if let Err(error) = Box::pin(session.repeat_after_stall(result, again)).await {
-                return error.frame();
-            }
+        let _record = job_record::records_job(&self.actions).then(|| session.begin_job_record());
+        if session.store().may_have_abandoned_writes()
+            && let Err(error) = Box::pin(patience::outwait_abandoned(session, arrival)).await
+        {
+            return error.frame();
         }
         let allowance = pace::allowance(self.keys.len(), self.bytes);
         let only_watched = watched.keys().filter(|key| !self.keys.contains_key(*key));

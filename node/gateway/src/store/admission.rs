@@ -53,7 +53,7 @@ impl RequestPermits {
 
 impl Store {
     /// Admits a request of this size, if that needs no wait.
-    pub(super) fn try_admit(&self, keyspace: KeyspaceId, bytes: usize) -> Option<Admission> {
+    pub(crate) fn try_admit(&self, keyspace: KeyspaceId, bytes: usize) -> Option<Admission> {
         let permits = self.permits_for(bytes);
         self.permits().semaphore.try_take(permits).then(|| Admission::start(self, keyspace, permits))
     }
@@ -94,8 +94,12 @@ impl Store {
 
     /// The number of small requests that a keyspace can add without a wait, and within its limit.
     pub(crate) fn room_for_requests(&self, keyspace: KeyspaceId) -> usize {
-        let RequestPermits { semaphore, limits, .. } = self.permits();
-        semaphore.available().min(limits.room(keyspace))
+        self.free_permits().min(self.permits().limits.room(keyspace))
+    }
+
+    /// The number of small requests that can be admitted without a wait.
+    pub(crate) fn free_permits(&self) -> usize {
+        self.permits().semaphore.available()
     }
 
     /// Gives a share to a pipeline that lacks room. That lowers the shares of the keyspace's other pipelines.
@@ -139,7 +143,7 @@ impl PipelineShare {
     /// Counts the pipeline as waiting for admission while the permits do not suffice for the requests that it
     /// holds back. Its keyspace's limit alone is no sign of overload.
     pub(crate) fn report_held(&mut self, requests: usize) {
-        if requests <= self.store.permits().semaphore.available() {
+        if requests <= self.store.free_permits() {
             self.waiting = None;
         } else if self.waiting.is_none() {
             self.waiting = Some(Waiting::count(&self.store));

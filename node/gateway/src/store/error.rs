@@ -200,8 +200,13 @@ impl StoreError {
                  {keyspace} --blind supersede`"
             ),
             Failure::TooManySiblings => "the key has too many siblings; resolve them with `anser put`".into(),
-            Failure::BadClock { .. } | Failure::TooOld => {
+            Failure::BadClock { .. } => {
                 "the replicas rejected the write's timestamp; check the nodes' clocks".into()
+            }
+            Failure::TooOld => {
+                "the replicas rejected the write's timestamp; check the nodes' clocks, and whether \
+                                the write was too slow for a very busy key"
+                    .into()
             }
             Failure::NotAllowed => "the node refused the request".into(),
             Failure::NotLinearizable => {

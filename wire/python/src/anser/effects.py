@@ -1,7 +1,7 @@
 """The I/O that an operation asks of its client. An operation is a generator, which is sent each result."""
 
 import time
-from collections.abc import Generator
+from collections.abc import AsyncIterator, Generator, Iterator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -10,6 +10,22 @@ import httpx
 R = TypeVar("R")
 # The asynchronous form of httpx does not convert the errors of TLS.
 IO_ERRORS = (httpx.RequestError, OSError)
+SLICE_BYTES = 64 * 1024
+
+
+class SlicedBody(httpx.SyncByteStream, httpx.AsyncByteStream):
+    """The time limit of a write applies to each slice, so a slow upload does not count as silence."""
+
+    def __init__(self, body: bytes) -> None:
+        self._body = body
+
+    def __iter__(self) -> Iterator[bytes]:
+        for start in range(0, len(self._body), SLICE_BYTES):
+            yield self._body[start : start + SLICE_BYTES]
+
+    async def __aiter__(self) -> AsyncIterator[bytes]:
+        for piece in self:
+            yield piece
 
 
 @dataclass

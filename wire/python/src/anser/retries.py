@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 import httpx
 
-from .effects import FirstAttempt, Pause, Send, Steps
+from .effects import FirstAttempt, Pause, Send, SlicedBody, Steps
 from .errors import (
     TYPE_PREFIX,
     AnserError,
@@ -181,6 +181,7 @@ class Nodes:
             content=call.body,
             extensions={"timeout": limits.as_dict()},
         )
+        request.stream = SlicedBody(call.body)
         send_by = time.monotonic() + left_s - timeout_s
         return Send(request, call.is_stream, send_by, first)
 

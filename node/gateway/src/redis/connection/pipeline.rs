@@ -19,7 +19,7 @@ use super::work::{self, Form, Origin, Work};
 use crate::redis::outcome;
 use crate::redis::session::{Session, protected_keys, unexpected_reply};
 use crate::redis::transaction::{self, ScriptCall};
-use crate::store::{BatchTime, PipelineShare, StoreError};
+use crate::store::{BatchTime, StoreError};
 use anser_model::Key;
 use anser_model::types::operation::{COMMANDS_MAX, Command, Reply};
 use anser_resp::{Action, Combine, Frame, Render};
@@ -58,7 +58,9 @@ pub(super) struct Pipeline {
     lanes: Lanes<Work>,
     window: PipelineWindow,
     /// Set while the keyspace lacks room for the requests.
-    share: Option<PipelineShare>,
+    hold: Option<share::Hold>,
+    /// When the keyspace's limit stops holding requests back. Each pass of the connection determines it again.
+    pub(super) limit_ends: Option<Instant>,
     sent: SentRequests,
     tasks: Tasks<Finished>,
     is_at_barrier: bool,
@@ -82,7 +84,8 @@ impl Pipeline {
             open_reads: OpenReads::default(),
             lanes: Lanes::new(Work::position),
             window: PipelineWindow::new(),
-            share: None,
+            hold: None,
+            limit_ends: None,
             sent: SentRequests::default(),
             tasks: Tasks::new(),
             is_at_barrier: false,
@@ -351,7 +354,7 @@ impl Pipeline {
             self.replies.fill(ticket, frame, self.session.protocol());
         }
         self.end_open_reads();
-        if self.share.is_some() {
+        if self.hold.is_some() {
             self.update_share();
         }
         has_finished.then_some(collected_bytes)

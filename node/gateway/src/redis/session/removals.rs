@@ -150,7 +150,7 @@ impl Session {
     }
 
     /// Whether the client may be between the removal of a job and the write that stores it.
-    pub(super) fn may_hold_job(&self) -> bool {
+    pub(crate) fn may_hold_job(&self) -> bool {
         // A write is marked only once its first attempt has failed.
         let first_attempt_max = self.store().config().request_timeout * 2;
         let is_recent = |until| Instant::now() < until + first_attempt_max;

@@ -36,7 +36,7 @@ pub(crate) struct Sentinel {
     is_used: AtomicBool,
     /// Whether the node has been unable to serve for a while.
     is_failing: AtomicBool,
-    /// Whether that has lasted so long that the subscribers on a worker's host must move too.
+    /// Whether that has lasted so long that the workers which may hold a job must move too.
     has_failed_for_long: AtomicBool,
 }
 

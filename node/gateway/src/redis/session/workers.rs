@@ -48,7 +48,7 @@ struct HostState {
     pop_attempts: usize,
     /// When a blocking pop last returned a job.
     last_pop: Option<Instant>,
-    /// Whether it [records its jobs](crate::redis::session::removals::Sequel::JobRecord).
+    /// Whether it [records its jobs](JobRecord).
     records_jobs: bool,
     /// The number of its connections whose latest blocking pop has returned a job.
     connections_with_job: usize,
@@ -112,6 +112,17 @@ pub(super) struct SessionWorker {
     /// Set once it has blocked for a job.
     blocked: RefCell<Option<BlockedConnection>>,
     outage: Cell<Option<OutageTimes>>,
+    /// Set while a [`JobRecord`] exists.
+    is_recording_job: Cell<bool>,
+}
+
+/// The running block with which a worker records its job.
+pub(crate) struct JobRecord<'a>(&'a SessionWorker);
+
+impl Drop for JobRecord<'_> {
+    fn drop(&mut self) {
+        self.0.is_recording_job.set(false);
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -231,13 +242,21 @@ impl Session {
     }
 
     /// Notes the arrival of a job's record. Behind a load balancer, its worker may pop at another node.
-    pub(crate) fn note_job_record(&self) {
-        let Some(host) = self.worker_host() else { return };
-        self.service.workers.update(host, |state| {
-            state.records_jobs = true;
-            state.unrecorded_jobs = state.unrecorded_jobs.saturating_sub(1);
-            state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
-        });
+    pub(crate) fn begin_job_record(&self) -> JobRecord<'_> {
+        if let Some(host) = self.worker_host() {
+            self.worker.is_recording_job.set(true);
+            self.service.workers.update(host, |state| {
+                state.records_jobs = true;
+                state.unrecorded_jobs = state.unrecorded_jobs.saturating_sub(1);
+                state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
+            });
+        }
+        JobRecord(&self.worker)
+    }
+
+    /// Whether the running block is the record of a job, in a linearizable keyspace.
+    pub(crate) fn is_recording_job(&self) -> bool {
+        self.worker.is_recording_job.get()
     }
 
     /// Whether the client is a worker that is known to wait, and for which waiting is better than an error.

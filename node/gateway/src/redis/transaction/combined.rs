@@ -302,7 +302,7 @@ fn source(plan: &Plan<'_>) -> Option<Key> {
 }
 
 /// The commands of an item, if it runs them all whatever its keys hold.
-pub(super) fn fixed_commands(item: &Item) -> Option<impl Iterator<Item = (&Key, &Command)>> {
+fn fixed_commands(item: &Item) -> Option<impl Iterator<Item = (&Key, &Command)>> {
     let (single, parts): (_, &[(Key, Command)]) = match item {
         Item::Reply(_) => (None, &[]),
         Item::Command(key, command) | Item::Step(KeyStep::Key { key, command, .. }) => {

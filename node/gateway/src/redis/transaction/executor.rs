@@ -20,7 +20,6 @@ use crate::redis::long_locks::LongLockWait;
 use crate::redis::outages::OutageWait;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::Session;
-use crate::redis::session::removals::Sequel;
 use crate::redis::session::workers::WorkerScope;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
@@ -87,8 +86,7 @@ impl Block<'_> {
             let may_wait =
                 is_one_request || matches!(choice, CommitChoice::OnePlan | CommitChoice::Transaction);
             if may_wait && is_temporary {
-                let sequel =
-                    if self.items.iter().any(Item::may_write) { Sequel::Block } else { Sequel::Nothing };
+                let sequel = patience::sequel_of(self.session, &self.items);
                 // The reply does not tell a timeout from overload.
                 let lacks_replicas =
                     matches!(&ending, Err(Frame::Error(error)) if error.code() == b"NOREPLICAS");

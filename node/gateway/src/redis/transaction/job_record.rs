@@ -7,21 +7,18 @@
 //! It is deliberately not a move. The worker would then take the whole backlog, and acknowledge tasks that
 //! fail because they cannot store their states, retries or successors.
 
-use super::combined::fixed_commands;
-use super::plan::Plan;
 use anser_model::types::operation::{Command, MapCommand, SortedSetCommand};
+use anser_resp::Action;
 
 /// A property of each message of Celery. It stands behind the message's body.
 const MESSAGE_PROPERTY: &[u8] = br#""delivery_tag""#;
 
-/// Whether a plan is such a block.
-pub(super) fn records_job(plan: &Plan<'_>) -> bool {
-    if plan.items.len() != 2 || plan.session.may_give_up_silently() {
-        return false;
-    }
-    let commands = plan.items.iter().filter_map(fixed_commands).flatten().map(|(_, command)| command);
-    let [Command::SortedSet(SortedSetCommand::Add { members, .. }), Command::Map(MapCommand::Set(fields))] =
-        Vec::from_iter(commands)[..]
+/// Whether the commands of a block are such a record.
+pub(super) fn records_job(actions: &[Action]) -> bool {
+    let [
+        Action::Key { command: Command::SortedSet(SortedSetCommand::Add { members, .. }), .. },
+        Action::Key { command: Command::Map(MapCommand::Set(fields)), .. },
+    ] = actions
     else {
         return false;
     };

@@ -5,7 +5,6 @@
 use super::choice::Outline;
 use super::commit;
 use super::failure::Failure;
-use super::job_record::records_job;
 use super::pace::Deadline;
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::room_wait::RoomWait;
@@ -90,10 +89,7 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     let worker_scope = if may_restart { WorkerScope::Host } else { WorkerScope::Nothing };
     let mut outage_wait = OutageWait::new(plan.session, worker_scope);
     let mut room_wait = RoomWait::new(plan.session);
-    let sequel = if may_restart { sequel_of(plan) } else { Sequel::Nothing };
-    if sequel == Sequel::JobRecord {
-        plan.session.note_job_record();
-    }
+    let sequel = if may_restart { sequel_of(plan.session, plan.items) } else { Sequel::Nothing };
     loop {
         let result = commit::across_keys(plan).await;
         if result.is_ok() {
@@ -137,19 +133,31 @@ async fn outlasts_stall(session: &Session, sequel: Sequel) -> bool {
     session.is_known_waiting() && !session.must_give_way()
 }
 
-fn sequel_of(plan: &Plan<'_>) -> Sequel {
-    if !plan.items.iter().any(Item::may_write) {
+pub(super) fn sequel_of(session: &Session, items: &[Item]) -> Sequel {
+    if !items.iter().any(Item::may_write) {
         Sequel::Nothing
-    } else if records_job(plan) {
+    } else if session.is_recording_job() {
         Sequel::JobRecord
     } else {
         Sequel::Block
     }
 }
 
-/// Waits for the abandoned writes to the keys of a block. Where a block outwaits contention, it outwaits
-/// these too: under contention, the blocks of clients that have timed out are still waiting for their locks.
+/// Waits for the abandoned writes to the keys of a block. The record of a job waits as long as its client does.
 pub(super) async fn outwait_abandoned(session: &Session, arrival: Instant) -> Result<(), StoreError> {
+    loop {
+        let result = outwait_abandoned_once(session, arrival).await;
+        let again = async |_| outwait_abandoned_once(session, arrival).await;
+        let result = session.repeat_after_stall(result, again).await;
+        if result.is_ok() || !session.is_recording_job() || RoomWait::new(session).pause().await.is_none() {
+            return result;
+        }
+    }
+}
+
+/// Where a block outwaits contention, it outwaits abandoned writes too: under contention, the blocks of
+/// clients that have timed out are still waiting for their locks.
+async fn outwait_abandoned_once(session: &Session, arrival: Instant) -> Result<(), StoreError> {
     let start_by = session.waits.start_by(arrival);
     let is_patient = session.store().config().multi == Multi::Auto && session.is_linearizable();
     // A block that is late already has waited for its own connection.

@@ -131,6 +131,18 @@ fn limit_beside_a_neighbour_grows_to_fill_a_long_link() {
 }
 
 #[test]
+fn limit_beside_a_neighbour_gives_way_before_slow_replicas_make_held_commands_fail() {
+    for delay_ms in [900, 1200, 1800] {
+        run(Config::default(), async |connect, fake| {
+            shop(connect(), 1).await;
+            fake.service_time.set(Duration::ZERO);
+            fake.delay.set(delay_ms * MS);
+            import(connect(), "SET", 2).await;
+        });
+    }
+}
+
+#[test]
 fn held_pipeline_counts_as_overload_only_if_permits_are_lacking() {
     for (requests_max, is_overloaded) in [(16, true), (2048, false)] {
         run(Config { requests_max, ..Config::default() }, async |connect, fake| {

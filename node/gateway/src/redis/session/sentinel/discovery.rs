@@ -6,6 +6,7 @@ use crate::store::NodeHealth;
 use anser_proto::gateway::{GatewayRequest, RedisAddress};
 use anser_resp::{Frame, Protocol, SentinelQuery};
 use futures_util::StreamExt;
+use std::sync::atomic::Ordering::SeqCst;
 
 /// The code of the error with which a Sentinel says that it cannot name a master.
 pub(super) const NO_MASTER_CODE: &str = "IDONTKNOW";
@@ -72,7 +73,7 @@ async fn refer(session: &Session) -> Option<RedisAddress> {
     let sentinel = &session.service.sentinel;
     if is_ready {
         sentinel.expect(visitor);
-    } else if session.has_host_unrecorded_job() {
+    } else if !sentinel.has_failed_for_long.load(SeqCst) && session.has_host_unrecorded_job() {
         // Without a master, Celery would drop that job.
         sentinel.add_referral(visitor);
     } else {

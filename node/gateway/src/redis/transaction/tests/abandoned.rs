@@ -6,7 +6,7 @@
 //! `only_a_write_that_commutes_with_the_block_goes_ahead_of_it`.
 
 use super::threads::{Fault, run, run_with_faults};
-use super::{Client, is_error, request};
+use super::{Client, is_error, job_record, request};
 use crate::store::{Scope, Write};
 use anser_model::types::operation::Condition;
 use anser_model::{Key, VersionBody};
@@ -291,5 +291,20 @@ fn writes_of_the_http_api_and_of_redis_clients_wait_for_each_other() {
         tokio::time::timeout(latency / 5, scope.put_if(&write, Condition::None)).await.unwrap_err();
         assert_eq!(client.run("SET order shipped").await, Frame::OK);
         assert!(started.elapsed() >= 2 * latency, "{:?}", started.elapsed());
+    });
+}
+
+#[test]
+fn record_of_a_job_outlasts_a_long_stall_behind_an_abandoned_block() {
+    run_stalled(false, async |[mut leaving, mut recorder, observer, _], stall| {
+        recorder.run("CLIENT SETINFO LIB-NAME redis-py").await;
+        stall.abandon(&mut leaving, "MULTI\nINCR count\nHDEL unacked old\nEXEC\n").await;
+        let faults = async {
+            sleep(Duration::from_millis(100)).await;
+            observer.fake.stall(Duration::from_secs(60));
+            stall.is_over.set(true);
+        };
+        let (recorded, ()) = tokio::join!(recorder.exec(job_record()), faults);
+        assert_eq!(recorded, Frame::Array(vec![Frame::Integer(1); 2]));
     });
 }

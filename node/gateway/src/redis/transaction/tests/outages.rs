@@ -157,7 +157,7 @@ fn run_with(config: Config, test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<
         }
     };
     // Several transactions are admitted at once.
-    let config = Config { requests_max: 64, ..config };
+    let config = Config { requests_max: config.requests_max.max(64), ..config };
     fake::run_with(config, coordinator, async |store, caller, fake| {
         let mut record = fake::record();
         record.linearizable.insert(KeyspaceId(1));

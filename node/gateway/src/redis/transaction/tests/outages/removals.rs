@@ -4,7 +4,10 @@
 //! data, or if that is a worker. It runs once, and is repeated only while its client is connected. Also
 //! checked by `workers.rs`.
 
-use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
+use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, run_with, send};
+use crate::config::Config;
+use crate::store::fake;
+use anser_model::KeyspaceId;
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -27,6 +30,24 @@ fn push_after_a_removal_outwaits_an_outage_and_runs_once() {
                 assert_eq!(other.run("LLEN queue").await, Frame::Integer(1), "{removal}");
             });
         }
+    }
+}
+
+#[test]
+fn writes_after_a_removal_start_together_although_their_keyspace_has_no_room() {
+    for (previous, started) in [("ZREM schedule due", 2), ("ZCARD schedule", 1)] {
+        run_with(Config { requests_max: 128, ..fake::config() }, async |poller, other, outage| {
+            other.run("ZADD schedule 1 due").await;
+            poller.run(previous).await;
+            let store = outage.service.upgrade().unwrap().store.clone();
+            let keyspaces = [KeyspaceId(2)].into_iter().chain([KeyspaceId(1); 64]);
+            let _flood = Vec::from_iter(keyspaces.map(|id| (store.try_admit(id, 0), store.claim_share(id))));
+            poller.fake.batches.take();
+            outage.begin(Onset::LostRequest, 20);
+            send(poller, "SADD queues queue\r\nLPUSH queue due\r\n").await;
+            sleep(Duration::from_millis(1)).await;
+            assert_eq!(poller.fake.batches.take().concat().len(), started, "{previous}");
+        });
     }
 }
 
