@@ -276,17 +276,21 @@ fn request_that_waited_for_admission_starts_only_after_a_brief_stall_for_a_conne
     for (stall, has_left, starts) in [(STALL, false, true), (STALL, true, false), (LONG_STALL, false, false)]
     {
         run(async |store, fake| {
-            let mut client = Client::connect(serve_redis(store));
+            let address = serve_redis(store);
+            let [mut other, mut client] = [address; 2].map(Client::connect);
             assert_eq!(client.ask(HANDSHAKE).await, "+OK\r\n");
             fake.is_holding.set(true);
-            client.send("SET a 1\r\nSET b 1\r\nSET c 1\r\nSET d 1\r\nSET e 1\r\n");
+            other.send("SET a 1\r\nSET b 1\r\nSET c 1\r\nSET d 1\r\n");
             until(|| requests(fake) == store.config().requests_max).await;
+            client.send("SET e 1\r\n");
+            until(|| store.has_admission_queue()).await;
             if has_left {
                 client.0.shutdown(Shutdown::Write).unwrap();
             }
             fake.stall(stall);
             fake.release();
-            assert_eq!(client.lines(5).await == ["+OK"; 5], starts, "{stall:?} {has_left}");
+            assert_eq!(other.lines(4).await, ["+OK"; 4]);
+            assert_eq!(client.lines(1).await == ["+OK"], starts, "{stall:?} {has_left}");
             assert_eq!(requests(fake), store.config().requests_max + usize::from(starts));
         });
     }

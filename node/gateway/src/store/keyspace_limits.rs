@@ -66,7 +66,9 @@ impl KeyspaceLimits {
         let load = self.load(keyspace);
         let in_flight = load.in_flight.fetch_add(1, Relaxed) + 1;
         let started = self.note_use(keyspace, clock)?;
-        let is_light = ConcurrencyLimit::is_light(load.slots.load(Relaxed), in_flight as u64);
+        // Pipelines that arrive together exceed the limit by far, since the first ones get large shares.
+        let is_light = ConcurrencyLimit::is_light(load.slots.load(Relaxed), in_flight as u64)
+            && in_flight <= ConcurrencyLimit::SLOTS_MIN as usize + load.pipelines.load(Relaxed);
         Some(LatencySample { started, is_light })
     }
 
@@ -101,7 +103,8 @@ impl KeyspaceLimits {
         // Without its start, a slow request is late even if a quick one has overtaken it. The queue of a
         // single shard delays a neighbour too.
         let served = ServedAttempt { started: Tick(0), latency_us, left_us: NOMINAL_TIMEOUT_US, is_light };
-        limit.on_served(served, in_flight as u64);
+        let within_limit = limit.slots().min(in_flight as u64);
+        limit.on_served(served, within_limit);
         load.slots.store(limit.slots(), Relaxed);
     }
 
@@ -167,9 +170,9 @@ mod tests {
     fn quick_requests_that_overtake_do_not_hide_a_queue() {
         let limits = KeyspaceLimits::new();
         run_request(&limits, SHOP, Tick(0));
-        // A quick request under a heavy load raises the limit, so the later ones do not measure the base.
+        // Quick requests under a heavy load raise the limit.
         (0..200).for_each(|_| _ = limits.start(FLOOD, || Tick(0)));
-        run_request(&limits, FLOOD, Tick(1000));
+        (0..200).for_each(|_| run_request(&limits, FLOOD, Tick(1000)));
         let slow = Vec::from_iter((0..200).map(|_| limits.start(FLOOD, || Tick(2000))));
         run_request(&limits, FLOOD, Tick(3000));
         let before = limits.limit(FLOOD);

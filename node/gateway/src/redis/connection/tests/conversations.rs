@@ -226,8 +226,10 @@ fn command_that_waits_for_admission_fails_before_its_client_times_out() {
         start(HEALTHY, async |connect, fake| {
             fake.join(fake::record());
             fake.delay.set(SLOW);
-            let mut other = connect();
-            other.send(&(0..30).map(|key| format!("INCR other{key}\n")).collect::<String>()).await;
+            let mut others = Vec::from_iter((0..30).map(|_| connect()));
+            for (key, other) in others.iter_mut().enumerate() {
+                other.send(&format!("INCR other{key}\n")).await;
+            }
             sleep(Duration::from_millis(1)).await;
             connect().expect(input, words).await;
             sleep(CLIENT_TIMEOUT * 10).await;

@@ -26,6 +26,10 @@ fn run(config: Config, test: impl AsyncFnOnce(&dyn Fn() -> Client, &FakeNode)) {
 /// Sends pipelines to `db1`, one after another, and asserts that all their commands succeed.
 async fn import(mut client: Client, command: &str, pipelines: u32) {
     client.expect("SELECT 1\n", "+OK").await;
+    send_pipelines(&mut client, command, pipelines).await;
+}
+
+async fn send_pipelines(client: &mut Client, command: &str, pipelines: u32) {
     let pipeline = String::from_iter((0..PIPELINE_COMMANDS).map(|row| format!("{command} row:{row} 1\n")));
     for _ in 0..pipelines {
         client.send(&pipeline).await;
@@ -134,10 +138,14 @@ fn limit_beside_a_neighbour_grows_to_fill_a_long_link() {
 fn limit_beside_a_neighbour_gives_way_before_slow_replicas_make_held_commands_fail() {
     for delay_ms in [900, 1200, 1800] {
         run(Config::default(), async |connect, fake| {
-            shop(connect(), 1).await;
             fake.service_time.set(Duration::ZERO);
+            let mut client = connect();
+            client.expect("SELECT 1\n", "+OK").await;
+            // It opens the connection's window.
+            send_pipelines(&mut client, "SET", 1).await;
+            shop(connect(), 1).await;
             fake.delay.set(delay_ms * MS);
-            import(connect(), "SET", 2).await;
+            send_pipelines(&mut client, "SET", 2).await;
         });
     }
 }

@@ -69,9 +69,9 @@ fn idle_time_starts_after_the_reply_to_a_slow_or_blocking_command() {
 #[test]
 fn subscriber_is_idle_only_after_its_last_subscription() {
     run(Some(IDLE_TIMEOUT), async |client, _| {
-        client.expect("SUBSCRIBE news\n", "*3 $9 subscribe $4 news :1").await;
+        client.expect("SUBSCRIBE +switch-master\n", "*3 $9 subscribe $14 +switch-master :1").await;
         sleep(MINUTE).await;
-        client.expect("UNSUBSCRIBE\n", "*3 $11 unsubscribe $4 news :0").await;
+        client.expect("UNSUBSCRIBE\n", "*3 $11 unsubscribe $14 +switch-master :0").await;
         expect_closure(client).await;
     });
 }

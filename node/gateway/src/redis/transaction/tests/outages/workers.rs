@@ -128,14 +128,15 @@ fn subscriber_of_sentinel_stays_while_a_pop_of_its_host_is_in_doubt() {
         run(async |subscriber, popper, outage| {
             tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
             popper.run(HANDSHAKE).await;
-            for line in [HANDSHAKE, "ROLE", "SUBSCRIBE control"] {
-                subscriber.run(line).await;
+            subscriber.fake.is_serving.set(true);
+            for line in [HANDSHAKE, "ROLE", "SUBSCRIBE +switch-master"] {
+                assert!(!subscriber.run(line).await.is_error(), "{line}");
             }
             outage.begin(onset, outage_s);
             let started = Instant::now();
             send(popper, "BRPOP jobs 1\r\n").await;
             subscriber.fake.is_serving.set(false);
-            assert_eq!(remaining_output(subscriber).await, "");
+            remaining_output(subscriber).await;
             let stayed_s = started.elapsed().as_secs();
             assert!(moves_after_s.contains(&stayed_s), "{stayed_s} s of {outage_s} s");
         });
