@@ -10,6 +10,9 @@ import { Transport } from "../../wire/javascript/src/transport.js";
 
 const BUSY = { status: 503, type: "urn:anser:problem:node-busy" };
 const UNKNOWN = { status: 504, type: "urn:anser:problem:unknown-outcome" };
+const FORGOTTEN = { ...UNKNOWN, forgotten: true };
+const MISMATCH = { status: 412, type: "urn:anser:problem:condition-failed" };
+const DENIED = { status: 403, type: "urn:anser:problem:not-allowed" };
 const NODE_TIME_MS = 1_000_000_000_000;
 const WRONG_TIME = { status: 503, type: "urn:anser:problem:bad-clock", arrived_at_ms: NODE_TIME_MS };
 const DONE = { status: 200 };
@@ -106,7 +109,7 @@ check("an upload that makes progress may outlast the limit on silence", async (f
   const transport = new Transport(undefined);
   fixture.open.push(transport, server);
   const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
-  const limits = { connectMaxMs: 30_000, sendBy: Infinity, silenceMaxMs: 2500 };
+  const limits = { connectMaxMs: 30_000, silenceMaxMs: 2500 };
   const exchange = { method: "PUT", path: "/", headers: {}, body, ...limits };
   assert.equal((await transport.send(new URL(`http://127.0.0.1:${port}`), exchange)).status, 200);
 });
@@ -121,13 +124,37 @@ check("a put sends the value that its buffer had at the call", async (fixture) =
   assert.deepEqual(fixture.bodies, ["a", "a"]);
 });
 
-check("a repeat ends while the replicas recognize it", async (fixture) => {
-  const healthy = await fixture.serve(200, {});
-  await fixture.connect(await fixture.serve(504, UNKNOWN, 4000), healthy).put("a", 1);
-  assert.ok(fixture.timeoutMs < 4000);
-  const late = fixture.connect(await fixture.serve(504, UNKNOWN, 9000), healthy);
-  await assert.rejects(late.put("a", 1), anser.UnknownOutcome);
-  assert.equal(fixture.asked.length, 3);
+check("a write is repeated after an attempt of any length", async (fixture) => {
+  await fixture.connect(await fixture.serve(504, UNKNOWN, 40_000), await fixture.serve(200, {})).put("a", 1);
+  assert.deepEqual(fixture.attempts.map(([kind]) => kind), ["first", "repeat"]);
+});
+
+check("the repeats end once the key has forgotten the write", async (fixture) => {
+  const urls = [await fixture.serve(504, UNKNOWN), await fixture.serve(504, FORGOTTEN)];
+  await assert.rejects(
+    fixture.connect(...urls, await fixture.serve(200, {})).put("a", 1),
+    anser.UnknownOutcome,
+  );
+  assert.deepEqual(fixture.asked, urls);
+});
+
+check("only a failed condition resolves a doubt", async (fixture) => {
+  const unknown = await fixture.serve(504, UNKNOWN);
+  for (const problem of [MISMATCH, DENIED]) {
+    const error = problem === MISMATCH ? anser.ConditionFailed : anser.UnknownOutcome;
+    await assert.rejects(fixture.connect(unknown, await fixture.serve(400, problem)).put("a", 1), error);
+    const bank = fixture.connect(unknown, await fixture.serve(200, { results: [problem] }));
+    assert.ok((await bank.batch(puts(["a"])))[0] instanceof error);
+  }
+});
+
+check("a burst takes turns, and the later requests avoid a failed node", async (fixture) => {
+  const failing = await fixture.serve(503, BUSY);
+  const bank = fixture.connect(failing, await fixture.serve(200, {}));
+  await Promise.all(Array.from({ length: 300 }, () => bank.put("a", 1)));
+  // The first failures pass their turns on before the node is avoided.
+  const refusals = fixture.asked.filter((url) => url === failing).length;
+  assert.ok(refusals <= 2 * 64, `${refusals}`);
 });
 
 check("a repeat carries the time of the first attempt in doubt", async (fixture) => {

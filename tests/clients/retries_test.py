@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import socket
 import ssl
 import threading
 import time
@@ -18,6 +17,9 @@ from anser import Delete, Get, Put
 
 BUSY = {"status": 503, "type": "urn:anser:problem:node-busy"}
 UNKNOWN = {"status": 504, "type": "urn:anser:problem:unknown-outcome"}
+FORGOTTEN = {**UNKNOWN, "forgotten": True}
+MISMATCH = {"status": 412, "type": "urn:anser:problem:condition-failed"}
+DENIED = {"status": 403, "type": "urn:anser:problem:not-allowed"}
 NODE_TIME_MS = 1_000_000_000_000
 WRONG_TIME = {"status": 503, "type": "urn:anser:problem:bad-clock", "arrived_at_ms": NODE_TIME_MS}
 DONE = {"status": 200}
@@ -97,12 +99,32 @@ class Retries(unittest.TestCase):
         self.assertRaises(anser.Unavailable, next, db.keyspace("bank", anser.JSON).feed())
         self.assertEqual(len(self.requests), 5)
 
-    def test_repeat_ends_while_the_replicas_recognize_it(self) -> None:
-        self.connect(self.serve(504, UNKNOWN, takes_s=4), self.serve(200, {})).put("a", 1)
-        self.assertLess(int(self.requests[1][1].removesuffix("ms")), 4000)
-        late = self.connect(self.serve(504, UNKNOWN, takes_s=9), self.serve(200, {}))
-        self.assertRaises(anser.UnknownOutcome, late.put, "a", 1)
-        self.assertEqual(len(self.requests), 3)
+    def test_write_is_repeated_after_an_attempt_of_any_length(self) -> None:
+        self.connect(self.serve(504, UNKNOWN, takes_s=40), self.serve(200, {})).put("a", 1)
+        self.assertEqual([kind for kind, _ in self.attempts], ["first", "repeat"])
+
+    def test_repeats_end_once_the_key_has_forgotten_the_write(self) -> None:
+        urls = [self.serve(504, UNKNOWN), self.serve(504, FORGOTTEN), self.serve(200, {})]
+        self.assertRaises(anser.UnknownOutcome, self.connect(*urls).put, "a", 1)
+        self.assertEqual(self.asked(), urls[:2])
+
+    def test_only_a_failed_condition_resolves_a_doubt(self) -> None:
+        unknown = self.serve(504, UNKNOWN)
+        for problem, error in ((MISMATCH, anser.ConditionFailed), (DENIED, anser.UnknownOutcome)):
+            self.assertRaises(error, self.connect(unknown, self.serve(400, problem)).put, "a", 1)
+            bank = self.connect(unknown, self.serve(200, {"results": [problem]}))
+            self.assertIsInstance(bank.batch([Put("a", 1)])[0], error)
+
+    def test_burst_takes_turns_and_the_later_requests_avoid_a_failed_node(self) -> None:
+        failing = self.serve(503, BUSY)
+
+        async def burst() -> None:
+            async with anser.AsyncClient(anser.Cluster([failing, self.serve(200, {})]), timeout=30) as db:
+                await asyncio.gather(*(db.keyspace("bank", anser.JSON).put("a", 1) for _ in range(40)))
+
+        with patch("anser.asynchronous.REQUESTS_MAX", 3):
+            asyncio.run(burst())
+        self.assertEqual((self.asked().count(failing), len(self.requests)), (3, 43))
 
     def test_repeat_carries_the_time_of_the_first_attempt_in_doubt(self) -> None:
         urls = [self.serve(503, BUSY, takes_s=40), *(self.serve(504, UNKNOWN, takes_s=2) for _ in "ab")]
@@ -126,18 +148,6 @@ class Retries(unittest.TestCase):
         self.assertEqual(self.attempts[1:], [("repeat", self.attempts[0][1])] * 2)
         bank.put("a", 2)
         self.assertAlmostEqual(self.attempts[-1][1], NODE_TIME_MS, delta=60_000)
-
-    def test_repeat_is_not_sent_after_a_slow_lookup(self) -> None:
-        first = self.serve(504, UNKNOWN)
-        look_up = socket.getaddrinfo
-
-        def look_up_slowly(*arguments: Any) -> Any:
-            self.skipped_s += 20 * len(self.requests)
-            return look_up(*arguments)
-
-        with patch("socket.getaddrinfo", look_up_slowly):
-            self.assertRaises(anser.UnknownOutcome, self.connect(first, self.serve(200, {})).put, "a", 1)
-        self.assertEqual(self.asked(), [first])
 
     def test_batch_whose_operations_wait_is_not_repeated(self) -> None:
         first = self.serve(504, UNKNOWN)

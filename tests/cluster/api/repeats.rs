@@ -51,7 +51,7 @@ pub fn forgotten_repeat_is_not_applied_again(cluster: &TestCluster) {
     for _ in 0..140 {
         first.put(PATH, &[], b"later").expect(200);
     }
-    second.put(repeat, &dated, b"once").expect(504);
+    assert_eq!(second.put(repeat, &dated, b"once").expect(504).json()["forgotten"], true);
     second.call(&format!("DELETE /v1/{repeat}"), &dated, b"").expect(504);
     let results =
         second.call(&format!("{BATCH}&attempt=repeat"), &dated, batch.as_bytes()).expect(200).json();

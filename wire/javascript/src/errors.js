@@ -8,6 +8,7 @@
  * @property {string} [revision]
  * @property {number} [operation]
  * @property {number} [arrived_at_ms]
+ * @property {boolean} [forgotten]
  */
 
 export const TYPE_PREFIX = "urn:anser:problem:";
@@ -30,6 +31,8 @@ export class AnserError extends Error {
     this.operation = problem.operation;
     /** The node's Unix time, if it has refused the time of the request. */
     this.arrivedAtMs = problem.arrived_at_ms;
+    /** Whether the key has forgotten the write's time, so that no further repeat can learn its outcome. */
+    this.isForgotten = problem.forgotten ?? false;
   }
 }
 

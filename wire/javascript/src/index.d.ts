@@ -167,6 +167,8 @@ export class AnserError extends Error {
   readonly operation: number | undefined;
   /** The node's Unix time, if it has refused the time of the request. */
   readonly arrivedAtMs: number | undefined;
+  /** Whether the key has forgotten the write's time, so that no further repeat can learn its outcome. */
+  readonly isForgotten: boolean;
 }
 /** The request had no effect, and never will. */
 export class Failed extends AnserError {}

@@ -143,7 +143,11 @@ export class Keyspace {
     return encoded.map(({ op, key }, position) => {
       const result = results[position];
       if (result.status === 503 || result.status === 504) this.#nodes.avoid(node);
-      if (op !== "get") return result.status === 200 ? written(result) : doubt ?? fromProblem(result, true);
+      if (op !== "get") {
+        if (result.status === 200) return written(result);
+        const error = fromProblem(result, true);
+        return error instanceof ConditionFailed ? error : doubt ?? error;
+      }
       const isRead = [200, 300, 404].includes(result.status);
       return isRead ? this.#entryOfResult(key, result) : fromProblem(result, false);
     });

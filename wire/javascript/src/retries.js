@@ -1,7 +1,8 @@
 // Failover and retries.
 //
-// Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
-// A repeat carries the time of that attempt, so that a linearizable key applies at most one of them.
+// Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed,
+// except a failed condition. A repeat carries the time of that attempt, so that a linearizable key evaluates at
+// most one of them.
 
 import { Buffer } from "node:buffer";
 import { randomUUID } from "node:crypto";
@@ -9,6 +10,7 @@ import { validateHeaderValue } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   AnserError,
+  ConditionFailed,
   Failed,
   fromForeignStatus,
   fromProblem,
@@ -17,6 +19,7 @@ import {
   UnknownOutcome,
 } from "./errors.js";
 import { FirstAttempt, NotSent, readBody, Transport } from "./transport.js";
+import { Turns } from "./turns.js";
 
 /** @import { Response } from "./transport.js" */
 /** @import { Cluster } from "./index.d.ts" */
@@ -44,10 +47,11 @@ import { FirstAttempt, NotSent, readBody, Transport } from "./transport.js";
 const TIMEOUT_DEFAULT_MS = 2000;
 /** The wait for a reply that may hold the only copy of a value, unless the application has set a timeout. */
 const HANDOVER_WAIT_MS = 300_000;
-/** The replicas recognize the repeat of a linearizable write for 10 s. The rest is for the repeat's way there. */
-const REPEAT_WITHIN_MS = 9500;
-/** A repeat needs this much of that time. */
-const REPEAT_MIN_MS = 1000;
+/**
+ * Further requests wait for their turn. Each needs a connection, and hundreds of handshakes at once would all
+ * time out.
+ */
+const REQUESTS_MAX = 64;
 const CONNECT_WITHIN_MS = 2000;
 /** A node that has not replied this long after its own time limit counts as stalled. */
 const REPLY_MARGIN_MS = 2000;
@@ -68,6 +72,7 @@ export class Nodes {
   #authorization;
   #limits;
   #clockOffsetMs = 0;
+  #turns = new Turns(REQUESTS_MAX);
 
   /**
    * @param {Cluster} cluster
@@ -116,40 +121,36 @@ export class Nodes {
     });
     for (const [name, value] of Object.entries(headers)) validateHeaderValue(name, value);
     let firstStarted = performance.now();
-    let repeatUntil = Infinity;
     /** @type {UnknownOutcome | undefined} */
     let doubt;
     /** @type {FirstAttempt | undefined} */
     let firstAttempt;
-    let untried = this.#byPreference();
+    let untried = new Set(this.#nodes);
     let failures = 0;
     let excusedWaits = 0;
     let clockCorrections = 0;
     for (;;) {
+      // A key soon forgets a result, so a repeat does not wait. Nor does a request that may stay idle.
+      const endTurn = doubt || call.isStream ? undefined : await this.#turns.take();
       const started = performance.now();
-      const leftMs = repeatUntil - started;
-      if (leftMs < REPEAT_MIN_MS) throw doubt;
-      if (this.#transport.isClosed) throw doubt ?? new Failed("the client is closed");
-      const node = /** @type {Node} */ (untried.shift());
+      const node = this.#preferred(untried);
       if (call.isRepeatable && !doubt) firstAttempt = new FirstAttempt(this.#clockOffsetMs);
-      const outcome = await this.#attempt(node.url, { ...call, headers }, leftMs, firstAttempt);
+      const outcome = await this.#attempt(node.url, { ...call, headers }, firstAttempt).finally(endTurn);
       if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
       call.signal?.throwIfAborted();
+      if (outcome instanceof ConditionFailed || outcome.isForgotten) throw outcome;
       const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
       if (!isTemporary) throw doubt ?? outcome;
       if (firstAttempt && outcome.arrivedAtMs !== undefined) {
         this.#clockOffsetMs = outcome.arrivedAtMs - firstAttempt.leftAtMs;
         clockCorrections++;
-        if (!doubt && clockCorrections <= CLOCK_CORRECTIONS_MAX) {
-          untried.unshift(node);
-          continue;
-        }
+        if (!doubt && clockCorrections <= CLOCK_CORRECTIONS_MAX) continue;
       }
+      untried.delete(node);
       this.avoid(node);
       if (outcome instanceof UnknownOutcome && !doubt) {
         if (!call.isRepeatable) throw outcome;
         doubt = outcome;
-        repeatUntil = started + REPEAT_WITHIN_MS;
       }
       failures++;
       const waitedMs = performance.now() - started;
@@ -158,31 +159,34 @@ export class Nodes {
         firstStarted += Math.min(waitedMs, call.timeoutMinMs);
       }
       if (this.isExhausted(failures, firstStarted)) throw doubt ?? outcome;
-      if (untried.length === 0) {
+      if (untried.size === 0) {
         await backoff(failures / this.#nodes.length, call.signal);
-        untried = this.#byPreference();
+        untried = new Set(this.#nodes);
       }
     }
   }
 
-  #byPreference() {
+  /**
+   * The first node that has not failed recently, or else the one whose failure is the oldest.
+   * @param {Set<Node>} nodes
+   */
+  #preferred(nodes) {
     const forgotten = performance.now() - AVOID_FAILED_NODE_MS;
-    return this.#nodes.toSorted((a, b) => Math.max(a.failedAt, forgotten) - Math.max(b.failedAt, forgotten));
+    return [...nodes].reduce((best, node) =>
+      Math.max(node.failedAt, forgotten) < best.failedAt ? node : best
+    );
   }
 
   /**
-   * Connecting and the node's work together fit into `leftMs`.
    * @param {URL} url
    * @param {Call & {headers: Record<string, string>}} call
-   * @param {number} leftMs
    * @param {FirstAttempt | undefined} firstAttempt
    */
-  async #attempt(url, call, leftMs, firstAttempt) {
+  async #attempt(url, call, firstAttempt) {
+    if (this.#transport.isClosed) return new Failed("the client is closed");
     const { method, headers, body, signal, isWrite = false, extraMs = 0, timeoutMinMs = 0 } = call;
-    const wantedMs = Math.max(this.#limits.timeoutMs ?? TIMEOUT_DEFAULT_MS, timeoutMinMs) +
+    const timeoutMs = Math.max(this.#limits.timeoutMs ?? TIMEOUT_DEFAULT_MS, timeoutMinMs) +
       (body?.length ?? 0) * UPLOAD_MS_PER_BYTE;
-    const connectMaxMs = Math.min(CONNECT_WITHIN_MS, leftMs / 2);
-    const timeoutMs = Math.min(wantedMs, leftMs - connectMaxMs);
     // Without `timeout`, the node asks for the outcome for as long as the connection is open.
     const isPatient = call.handsOverData && this.#limits.timeoutMs === undefined;
     const timeout = isPatient ? undefined : duration(timeoutMs);
@@ -190,8 +194,7 @@ export class Nodes {
     const query = new URLSearchParams(withoutUndefined({ ...call.parameters, timeout, attempt }));
     const path = `${url.pathname.replace(/(\/v1)?\/?$/, "")}/v1/${call.path}?${query}`;
     const limits = {
-      connectMaxMs,
-      sendBy: performance.now() + leftMs - timeoutMs,
+      connectMaxMs: CONNECT_WITHIN_MS,
       firstAttempt,
       silenceMaxMs: isPatient ? HANDOVER_WAIT_MS : Math.ceil(timeoutMs + extraMs + REPLY_MARGIN_MS),
     };

@@ -14,7 +14,6 @@ import https from "node:https";
  * @property {Record<string, string>} headers
  * @property {Uint8Array} [body]
  * @property {number} connectMaxMs
- * @property {number} sendBy The latest `performance.now()` at which the request may leave.
  * @property {FirstAttempt} [firstAttempt] Set for a write that may be repeated.
  * @property {number} silenceMaxMs
  * @property {AbortSignal} [signal]
@@ -73,7 +72,7 @@ export class Transport {
    * @param {Exchange} exchange
    * @returns {Promise<Response>}
    */
-  send(node, { method, path, headers, body, connectMaxMs, sendBy, firstAttempt, silenceMaxMs, signal }) {
+  send(node, { method, path, headers, body, connectMaxMs, firstAttempt, silenceMaxMs, signal }) {
     const isSecure = node.protocol === "https:";
     const agent = isSecure ? this.#secure : this.#plain;
     const request = (isSecure ? https : http).request(node, { method, path, headers, agent, signal });
@@ -92,8 +91,6 @@ export class Transport {
       // The request is held back until there is a connection, so that `isSent` is exact.
       const start = () => {
         if (request.destroyed) return;
-        // A busy event loop delays the timer.
-        if (performance.now() > sendBy) return giveUp();
         if (firstAttempt) request.setHeader("anser-first-sent-at-ms", `${firstAttempt.stamp()}`);
         if (body) request.setHeader("content-length", `${body.length}`);
         isSent = true;

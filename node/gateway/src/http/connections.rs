@@ -17,6 +17,7 @@ use crate::store::{OpenedConnection, Store};
 use anser_quic::LogLimiter;
 use axum::Router;
 use axum::extract::Request;
+use axum::http::{HeaderValue, header::CONNECTION};
 use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -24,6 +25,7 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use socket2::SockRef;
+use std::cell::Cell;
 use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
@@ -46,6 +48,9 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which unread input is discarded. Closing at once would reset the connection, and a client
 /// that is still sending a refused body would never see the reason.
 const LINGER: Duration = Duration::from_secs(2);
+/// When a node stops, a connection stays open for one more request within this time. A client that sends into a
+/// closing connection cannot know the outcome of its write.
+const CLOSING_GRACE: Duration = Duration::from_millis(250);
 /// Largest request head. It has room for a percent-encoded key of the maximum length.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
@@ -118,6 +123,7 @@ pub async fn serve(
             api: Rc::clone(&api),
             routes: routes.clone(),
             console: ticket.console,
+            is_closing: Cell::new(false),
             _slot: ticket.slot,
             _load: load,
         };
@@ -193,6 +199,8 @@ struct Connection {
     routes: Routes,
     /// The other routes of a shared address, which a client may request on the same connection.
     console: Option<Routes>,
+    /// Set once its next response is the last.
+    is_closing: Cell<bool>,
     _slot: UsageGuard,
     _load: ThreadLoad,
 }
@@ -229,8 +237,11 @@ impl Connection {
             );
             let served = departure.run_until_cancelled(connection.as_mut());
             if stopping.run_until_cancelled(served).await.flatten().is_none() {
-                connection.as_mut().graceful_shutdown();
-                let _outcome = connection.await;
+                self.is_closing.set(true);
+                if timeout(CLOSING_GRACE, connection.as_mut()).await.is_err() {
+                    connection.as_mut().graceful_shutdown();
+                    let _outcome = connection.await;
+                }
             }
         }
         // hyper leaves a connection open after a timeout, and its client would send a request into the void.
@@ -266,6 +277,9 @@ impl Connection {
             response = watches::invite_reconnection(response);
         }
         stale_input::close_if_stale(input, &mut response);
+        if self.is_closing.get() {
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
         browsers::protect(response.headers_mut());
         self.api.meter.count_response(response.status());
         Ok(response)
@@ -286,7 +300,9 @@ mod tests {
         start
     }
 
-    async fn fill_two_threads(store: &Store, fake: &FakeNode) {
+    const REQUEST: &[u8] = b"GET /v1/none HTTP/1.1\r\nHost: localhost\r\n\r\n";
+
+    async fn listen() -> (std::net::TcpListener, ApiConfig) {
         // Virtual time would skip ahead while the kernel delivers.
         tokio::time::resume();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap().into_std().unwrap();
@@ -298,6 +314,12 @@ mod tests {
             hosts: AllowedHosts::new(address, &address.to_string().parse().unwrap(), None),
             idle_timeout: Duration::from_secs(60),
         };
+        (listener, config)
+    }
+
+    async fn fill_two_threads(store: &Store, fake: &FakeNode) {
+        let (listener, config) = listen().await;
+        let address = config.address;
         let shared = SharedHttp::new(config, store.config(), 2);
         let stopping = CancellationToken::new();
         let source = Some(ConnectionSource::Listener(listener));
@@ -306,7 +328,7 @@ mod tests {
         let mut admitted = Vec::new();
         for _ in 0..2 {
             let mut client = TcpStream::connect(address).await.unwrap();
-            client.write_all(b"GET /v1/none HTTP/1.1\r\nHost: localhost\r\n\r\n").await.unwrap();
+            client.write_all(REQUEST).await.unwrap();
             assert_eq!(&status(&mut client).await, b"HTTP/1.1 404");
             admitted.push(client);
         }
@@ -321,5 +343,39 @@ mod tests {
     #[test]
     fn threads_share_the_limit_on_connections() {
         fake::run(|_| fake::done(), async |store, _, fake| fill_two_threads(store, fake).await);
+    }
+
+    async fn send_while_stopping(store: &Store) -> String {
+        let (listener, config) = listen().await;
+        let mut client = TcpStream::connect(config.address).await.unwrap();
+        let stopping = CancellationToken::new();
+        let shared = SharedHttp::new(config, store.config(), 1);
+        spawn_local(serve(
+            shared,
+            Some(ConnectionSource::Listener(listener)),
+            store.clone(),
+            stopping.clone(),
+        ));
+        client.write_all(REQUEST).await.unwrap();
+        status(&mut client).await;
+        stopping.cancel();
+        for _ in 0..3 {
+            tokio::task::yield_now().await;
+        }
+        client.write_all(REQUEST).await.unwrap();
+        let mut output = String::new();
+        client.read_to_string(&mut output).await.unwrap();
+        output
+    }
+
+    #[test]
+    fn stopping_node_answers_one_more_request_of_an_open_connection() {
+        fake::run(
+            |_| fake::done(),
+            async |store, _, _| {
+                let output = send_while_stopping(store).await;
+                assert!(output.contains("HTTP/1.1 404") && output.contains("connection: close"), "{output}");
+            },
+        );
     }
 }

@@ -36,6 +36,9 @@ pub(super) struct Problem {
     /// After a refusal of `Anser-First-Sent-At-Ms`, the Unix time in milliseconds at which the request arrived.
     #[serde(skip_serializing_if = "Option::is_none")]
     arrived_at_ms: Option<u64>,
+    /// True if the key no longer remembers requests of this age, so that further repeats are useless.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forgotten: Option<bool>,
 }
 
 impl Problem {
@@ -50,6 +53,7 @@ impl Problem {
             revision: None,
             operation: None,
             arrived_at_ms: None,
+            forgotten: None,
         }
     }
 
@@ -126,6 +130,7 @@ impl From<StoreError> for Problem {
                 "the write may or may not have been applied: {why}; it can still take effect later, even after \
                  a read that missed it; a repeat is a second write, except within the limits of Idempotency-Key"
             ),
+            StoreError::Forgotten => return Problem { forgotten: Some(true), ..Problem::new(error.cause(), error) },
             StoreError::Denied(failure, _) if let Some(Mismatch(current)) = failure.mismatch() => {
                 return Problem::condition_failed(current);
             }

@@ -12,7 +12,7 @@ use anser_proto::drivers::retry::{self, OpError};
 use anser_proto::objection::Objection;
 use anser_resp::{ErrorClass, Frame};
 
-/// Why a request did not succeed. Nothing changed, except after [`StoreError::Unknown`].
+/// Why a request did not succeed. Nothing changed, unless its outcome [is unknown](StoreError::is_unknown).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// Too few replicas are up.
@@ -58,6 +58,11 @@ pub enum StoreError {
     /// A write may have been applied, wholly or in part.
     #[error("the command may or may not have been applied: {0}")]
     Unknown(String),
+    /// A repeat had no effect, but its key cannot tell whether another attempt had.
+    #[error(
+        "the write may or may not have been applied: the key no longer remembers requests of its age; read the key"
+    )]
+    Forgotten,
     /// The replicas' disks are nearly full.
     #[error("the disks of the key's replicas are nearly full; nothing was changed; delete keys or add space")]
     DiskFull,
@@ -99,7 +104,7 @@ impl StoreError {
 
     /// Whether the request may have had an effect.
     pub fn is_unknown(&self) -> bool {
-        matches!(self, StoreError::Unknown(_))
+        matches!(self, StoreError::Unknown(_) | StoreError::Forgotten)
     }
 
     /// Whether the request had no effect, and may succeed later although nobody changes anything.
@@ -124,7 +129,7 @@ impl StoreError {
             StoreError::TimedOut { .. } => Cause::TimedOut,
             StoreError::WaitedTooLong | StoreError::Locked | StoreError::Overloaded => Cause::Overloaded,
             StoreError::NotReady => Cause::NotServing,
-            StoreError::Unknown(_) => Cause::UnknownOutcome,
+            StoreError::Unknown(_) | StoreError::Forgotten => Cause::UnknownOutcome,
             StoreError::DiskFull | StoreError::NoRoomForMove => Cause::DiskFull,
             StoreError::LoginExpired => Cause::LoginRequired,
             StoreError::Revoked(_) | StoreError::NoGrant { .. } => Cause::Forbidden,

@@ -24,8 +24,6 @@ use std::mem::take;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-const FORGOTTEN: &str = "the key no longer remembers requests of its age";
-
 impl Store {
     /// Runs a request. `request` builds an attempt from the request ID, the timestamp and the `retry` flag.
     pub(super) async fn run(
@@ -80,7 +78,7 @@ impl Store {
                 RetryStep::Reissue { node_ms: None }
                     if delivery.may_be_repeat && keyspace.is_linearizable =>
                 {
-                    return Err(StoreError::Unknown(FORGOTTEN.to_owned()));
+                    return Err(StoreError::Forgotten);
                 }
                 RetryStep::Reissue { node_ms } => (rid, issued) = reissue(issued, node_ms),
                 RetryStep::Restamp { node_ms } => (_, issued) = reissue(issued, Some(node_ms)),

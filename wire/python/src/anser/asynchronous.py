@@ -8,10 +8,10 @@ from typing import Any, Generic, ParamSpec, Self
 
 import httpx
 
-from .effects import IO_ERRORS, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
+from .effects import IO_ERRORS, AwaitTurn, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
 from .operations import Level, Operations
 from .profiles import Cluster
-from .retries import POOL_LIMITS, RETRY_FOR_DEFAULT_S, Nodes
+from .retries import POOL_LIMITS, REQUESTS_MAX, RETRY_FOR_DEFAULT_S, Nodes
 from .values import Codec, Resolver, T
 
 P = ParamSpec("P")
@@ -46,6 +46,7 @@ class AsyncClient:
     ) -> None:
         self._nodes = Nodes(cluster, timeout, retry_for)
         self._http = httpx.AsyncClient(verify=cluster.tls or True, limits=POOL_LIMITS, trust_env=False)
+        self._turns = asyncio.Semaphore(REQUESTS_MAX)
 
     def keyspace(
         self, name: str, codec: Codec[T], *, resolve: Resolver[T] | None = None, consistency: Level = None
@@ -81,11 +82,13 @@ class AsyncClient:
     async def _run(self, steps: Stream[R]) -> AsyncGenerator[R, None]:
         chunks: AsyncIterator[bytes]
         result: object = None
-        async with AsyncExitStack() as responses:
+        async with AsyncExitStack() as responses, AsyncExitStack() as turn:
             while effect := advance(steps, result):
                 result = None
                 try:
                     match effect:
+                        case AwaitTurn():
+                            await turn.enter_async_context(self._turns)
                         case Send(request, is_stream):
                             request.extensions["trace"] = effect.trace_async
                             await responses.aclose()
@@ -102,3 +105,5 @@ class AsyncClient:
                             yield item
                 except IO_ERRORS as error:
                     result = error
+                if isinstance(effect, Send):
+                    await turn.aclose()

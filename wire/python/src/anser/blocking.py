@@ -1,5 +1,6 @@
 """The synchronous client, which carries out the effects of the operations."""
 
+import threading
 import time
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
@@ -8,10 +9,10 @@ from typing import Generic, ParamSpec, Self
 
 import httpx
 
-from .effects import IO_ERRORS, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
+from .effects import IO_ERRORS, AwaitTurn, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
 from .operations import Level, Operations
 from .profiles import Cluster
-from .retries import POOL_LIMITS, RETRY_FOR_DEFAULT_S, Nodes
+from .retries import POOL_LIMITS, REQUESTS_MAX, RETRY_FOR_DEFAULT_S, Nodes
 from .values import Codec, Resolver, T
 
 P = ParamSpec("P")
@@ -46,6 +47,7 @@ class Client:
     ) -> None:
         self._nodes = Nodes(cluster, timeout, retry_for)
         self._http = httpx.Client(verify=cluster.tls or True, limits=POOL_LIMITS, trust_env=False)
+        self._turns = threading.Semaphore(REQUESTS_MAX)
 
     def keyspace(
         self, name: str, codec: Codec[T], *, resolve: Resolver[T] | None = None, consistency: Level = None
@@ -81,11 +83,13 @@ class Client:
     def _run(self, steps: Stream[R]) -> Generator[R, None, None]:
         chunks: Iterator[bytes]
         result: object = None
-        with ExitStack() as responses:
+        with ExitStack() as responses, ExitStack() as turn:
             while effect := advance(steps, result):
                 result = None
                 try:
                     match effect:
+                        case AwaitTurn():
+                            turn.enter_context(self._turns)
                         case Send(request, is_stream):
                             request.extensions["trace"] = effect.trace
                             responses.close()
@@ -102,3 +106,5 @@ class Client:
                             yield item
                 except IO_ERRORS as error:
                     result = error
+                if isinstance(effect, Send):
+                    turn.close()

@@ -53,24 +53,22 @@ class Send:
     request: httpx.Request
     # Whether the body of a successful response is left to `Receive`.
     is_stream: bool
-    # The latest `time.monotonic()` at which the request may leave.
-    send_by: float
     # Set for a write that may be repeated.
     first_attempt: FirstAttempt | None
 
     def trace(self, event: str, details: dict[str, Any]) -> None:
-        """A hook of httpx, for the checks and headers that depend on the time at which the request leaves."""
-        if not event.endswith("send_request_headers.started"):
-            return
-        # The limits of httpx cover neither a DNS lookup nor the sum of the steps.
-        if time.monotonic() > self.send_by:
-            raise httpx.ConnectTimeout("connecting took too long")
-        if self.first_attempt is not None:
+        """A hook of httpx, which dates the request once its connection is open."""
+        if self.first_attempt is not None and event.endswith("send_request_headers.started"):
             sent_at_ms = self.first_attempt.stamp()
             details["request"].headers.append((b"Anser-First-Sent-At-Ms", str(sent_at_ms).encode()))
 
     async def trace_async(self, event: str, details: dict[str, Any]) -> None:
         self.trace(event, details)
+
+
+@dataclass(frozen=True)
+class AwaitTurn:
+    """Waits until the client has room for one more request. The turn ends with the next `Send`."""
 
 
 @dataclass(frozen=True)
@@ -90,7 +88,7 @@ class Emit(Generic[R]):
     item: R
 
 
-Effect = Send | Receive | Pause
+Effect = AwaitTurn | Send | Receive | Pause
 # An operation with one result, and one with many.
 Steps = Generator[Effect, Any, R]
 Stream = Generator[Effect | Emit[R], Any, None]

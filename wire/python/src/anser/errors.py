@@ -21,6 +21,8 @@ class AnserError(Exception):
         self.operation: int | None = problem.get("operation")
         # The node's Unix time, if it has refused the time of the request.
         self.arrived_at_ms: int | None = problem.get("arrived_at_ms")
+        # Whether the key has forgotten the write's time, so that no further repeat can learn its outcome.
+        self.is_forgotten: bool = problem.get("forgotten", False)
 
 
 class Failed(AnserError):

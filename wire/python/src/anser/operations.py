@@ -180,7 +180,8 @@ class Operations(Generic[T]):
             elif result["status"] == 200:
                 results.append(parse_written(result))
             else:
-                results.append(reply.doubt or from_problem(result, is_write=True))
+                error = from_problem(result, is_write=True)
+                results.append(error if isinstance(error, ConditionFailed) else reply.doubt or error)
         return results
 
     def range(

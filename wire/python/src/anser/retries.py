@@ -1,7 +1,8 @@
 """Failover and retries.
 
-Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed.
-A repeat carries the time of that attempt, so that a linearizable key applies at most one of them.
+Invariant: once an attempt of a write has an unknown outcome, no later error reports the write as failed,
+except a failed condition. A repeat carries the time of that attempt, so that a linearizable key evaluates at
+most one of them.
 """
 
 import math
@@ -14,10 +15,11 @@ from urllib.parse import urlencode
 
 import httpx
 
-from .effects import FirstAttempt, Pause, Send, SlicedBody, Steps
+from .effects import AwaitTurn, FirstAttempt, Pause, Send, SlicedBody, Steps
 from .errors import (
     TYPE_PREFIX,
     AnserError,
+    ConditionFailed,
     Failed,
     Unavailable,
     UnknownOutcome,
@@ -30,10 +32,9 @@ TIMEOUT_DEFAULT_S = 2.0
 RETRY_FOR_DEFAULT_S = 15.0
 # The wait for a reply that may hold the only copy of a value, unless the application has set a timeout.
 HANDOVER_WAIT_S = 300.0
-# The replicas recognize the repeat of a linearizable write for 10 s. The rest is for the repeat's way there.
-REPEAT_WITHIN_S = 9.5
-# A repeat needs this much of that time.
-REPEAT_MIN_S = 1.0
+# Further requests wait for their turn. Each needs a connection, and hundreds of handshakes at once would
+# all time out.
+REQUESTS_MAX = 64
 CONNECT_WITHIN_S = 2.0
 # A node that has not replied this long after its own time limit counts as stalled.
 REPLY_MARGIN_S = 2.0
@@ -46,7 +47,7 @@ CLOCK_CORRECTIONS_MAX = 3
 PAUSE_FIRST_S = 0.02
 PAUSE_DOUBLINGS_MAX = 6
 # Each watch holds a connection. Idle ones expire long before the node closes them.
-POOL_LIMITS = httpx.Limits(max_connections=1024, max_keepalive_connections=64, keepalive_expiry=5)
+POOL_LIMITS = httpx.Limits(max_connections=1024, max_keepalive_connections=REQUESTS_MAX, keepalive_expiry=5)
 NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 
@@ -107,41 +108,41 @@ class Nodes:
         if may_repeat:
             headers["Idempotency-Key"] = str(uuid.uuid4())
         first_started = time.monotonic()
-        repeat_until = math.inf
         first_attempt = None
         doubt = None
-        untried = self._by_preference()
+        untried = list(self._failed_at)
         failures = 0
         excused_waits = 0
         clock_corrections = 0
         while True:
+            # A key soon forgets a result, so a repeat does not wait. Nor does a request that may stay idle.
+            if doubt is None and not call.is_stream:
+                yield AwaitTurn()
             started = time.monotonic()
-            left_s = repeat_until - started
-            if doubt and left_s < REPEAT_MIN_S:
-                raise doubt
             if self.is_closed:
                 raise doubt or Failed("the client is closed")
-            url = untried.pop(0)
+            url = min(untried, key=self._recent_failure)
             if may_repeat and doubt is None:
                 first_attempt = FirstAttempt(self._clock_offset_ms)
-            outcome = yield self._attempt(url, call, headers, left_s, first_attempt)
+            outcome = yield self._attempt(url, call, headers, first_attempt)
             error = _error_of(outcome, url, call)
             if error is None:
                 return Reply(outcome, url, doubt)
+            if isinstance(error, ConditionFailed) or error.is_forgotten:
+                raise error
             if not isinstance(error, Unavailable | UnknownOutcome):
                 raise doubt or error
             if first_attempt and error.arrived_at_ms is not None:
                 self._clock_offset_ms = error.arrived_at_ms - first_attempt.left_at_ms
                 clock_corrections += 1
                 if doubt is None and clock_corrections <= CLOCK_CORRECTIONS_MAX:
-                    untried.insert(0, url)
                     continue
+            untried.remove(url)
             self.avoid(url)
             if isinstance(error, UnknownOutcome) and doubt is None:
                 if not call.is_repeatable:
                     raise error
                 doubt = error
-                repeat_until = started + REPEAT_WITHIN_S
             failures += 1
             waited_s = time.monotonic() - started
             if 0 < call.timeout_min_s / 2 <= waited_s and excused_waits < EXCUSED_WAITS_MAX:
@@ -151,21 +152,17 @@ class Nodes:
                 raise doubt or error
             if not untried:
                 yield backoff(failures // len(self._failed_at))
-                untried = self._by_preference()
+                untried = list(self._failed_at)
 
-    def _by_preference(self) -> list[str]:
-        forgotten = time.monotonic() - AVOID_FAILED_NODE_S
-        return sorted(self._failed_at, key=lambda url: max(self._failed_at[url], forgotten))
+    def _recent_failure(self, url: str) -> float:
+        """When a node has last failed, or -inf if that is long ago."""
+        failed_at = self._failed_at[url]
+        return failed_at if time.monotonic() < failed_at + AVOID_FAILED_NODE_S else -math.inf
 
-    def _attempt(
-        self, url: str, call: Call, headers: Mapping[str, str], left_s: float, first: FirstAttempt | None
-    ) -> Send:
-        """Connecting and the node's work together fit into `left_s`."""
-        wanted_s = max(self._timeout_s, call.timeout_min_s) + len(call.body) * UPLOAD_S_PER_BYTE
-        connect_s = min(CONNECT_WITHIN_S, left_s / 2)
-        timeout_s = min(wanted_s, left_s - connect_s)
+    def _attempt(self, url: str, call: Call, headers: Mapping[str, str], first: FirstAttempt | None) -> Send:
+        timeout_s = max(self._timeout_s, call.timeout_min_s) + len(call.body) * UPLOAD_S_PER_BYTE
         parameters = {name: value for name, value in call.parameters.items() if value is not None}
-        limits = httpx.Timeout(timeout_s + call.extra_s + REPLY_MARGIN_S, connect=connect_s)
+        limits = httpx.Timeout(timeout_s + call.extra_s + REPLY_MARGIN_S, connect=CONNECT_WITHIN_S)
         if call.hands_over_data and not self._has_own_timeout:
             # Without `timeout`, the node asks for the outcome for as long as the connection is open.
             limits.read = HANDOVER_WAIT_S
@@ -182,8 +179,7 @@ class Nodes:
             extensions={"timeout": limits.as_dict()},
         )
         request.stream = SlicedBody(call.body)
-        send_by = time.monotonic() + left_s - timeout_s
-        return Send(request, call.is_stream, send_by, first)
+        return Send(request, call.is_stream, first)
 
 
 def backoff(failures: int) -> Pause:

@@ -90,6 +90,7 @@ pub(super) fn may_spare_some(error: &StoreError) -> bool {
         | StoreError::NotReady
         | StoreError::ReplicasNotReady
         | StoreError::Unknown(_)
+        | StoreError::Forgotten
         | StoreError::LoginExpired
         | StoreError::Revoked(_) => false,
     }
