@@ -1,4 +1,4 @@
-"""RQ's workers keep running through Sentinel while no node has a quorum, and no job disappears."""
+"""RQ's workers keep running through Sentinel while no node has a quorum, and run every job once."""
 
 import contextlib
 
@@ -21,13 +21,6 @@ def work():
     rq.Worker(["default"], connection=sentinel.master_for(failover.MASTER, db=failover.database())).work()
 
 
-def accounts_for_all_jobs():
-    """As with Redis, a job fails if its process finds no master, and a pop in flight is only listed."""
-    failed = queue.failed_job_registry.get_job_ids()
-    in_flight = queue.intermediate_queue.get_job_ids()
-    return set(JOBS) <= set(map(int, failed + in_flight)) | set(harness.completed())
-
-
 def check():
     enqueue(JOBS)
     with contextlib.ExitStack() as stack:
@@ -39,6 +32,7 @@ def check():
             harness.pause([1, 2], seconds)
             harness.wait_for("the node serves again", lambda: harness.serves(0))
             assert all(worker.poll() is None for worker in workers), "a worker has exited"
-        harness.wait_for("all jobs have run or are listed", accounts_for_all_jobs)
+        harness.wait_completed(JOBS)
         assert all(worker.poll() is None for worker in workers), "a worker has exited"
     harness.assert_no_duplicates()
+    assert queue.failed_job_registry.count == 0

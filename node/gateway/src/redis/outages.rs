@@ -93,7 +93,9 @@ impl<'a> OutageWait<'a> {
 
     async fn outwait_for_worker(&mut self, cause: Cause) -> Option<Instant> {
         let session = self.session;
-        if !self.is_outage(cause) || !session.waits_as_worker(self.worker_scope) {
+        // A worker sends nothing else while it waits, so an error would shed no load.
+        let may_pass = cause == Cause::Overloaded || self.is_outage(cause);
+        if !may_pass || !session.waits_as_worker(self.worker_scope) {
             return None;
         }
         let shared_end = session.record_worker_failure();

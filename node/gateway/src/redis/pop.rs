@@ -130,7 +130,7 @@ async fn take(
                 attempt(key, timing).await
             };
             let taken = note_outage(session, take_within(session, sources, limit, arrival, attempt)).await?;
-            if !is_move && taken.as_ref().is_some_and(|frame| !frame.is_error()) {
+            if taken.as_ref().is_some_and(|frame| !frame.is_error()) {
                 session.record_popped_job();
             }
             Ok(taken)

@@ -1,7 +1,8 @@
 //! Finds the connections that have been idle for `[redis] idle_timeout`.
 //!
 //! Invariant (I-611): a connection is not idle while it has a subscription, or while a command has no reply
-//! yet or that reply is not sent. That includes a blocking command. Any input starts the time again.
+//! yet or that reply is not sent. That includes a blocking command. Any input starts the time again. Nor is
+//! a worker idle while it runs its job, since the node knows its host by this connection.
 
 use super::RedisConnection;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -15,7 +16,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             || self.encoding.is_some()
             || !self.socket.is_flushed()
             || !self.needs_input;
-        if is_busy || self.session.client.is_subscribed() {
+        if is_busy || self.session.client.is_subscribed() || self.session.has_taken_job() {
             self.idle_deadline = None;
             return false;
         }

@@ -136,14 +136,13 @@ impl Session {
     pub(crate) fn must_move(&self, is_blocking: bool) -> bool {
         self.service.sentinel.is_failing.load(SeqCst)
             && self.origin.get().must_move(is_blocking || self.client.is_subscribed())
-            && (is_blocking || !(self.may_hold_job() || self.may_be_subscriber_of_popping_worker()))
+            && (is_blocking || !(self.may_hold_job() || self.stays_for_job()))
     }
 
-    /// Celery gives up its pop, and with it the job, when the connection of its subscriptions closes.
-    fn may_be_subscriber_of_popping_worker(&self) -> bool {
-        self.client.is_subscribed()
-            && !self.service.sentinel.has_failed_for_long.load(SeqCst)
-            && self.may_host_hold_job()
+    /// Whether the connection stays at a failing node for the sake of a job on its host. Celery gives up its pop
+    /// even if only the connection of its subscriptions closes.
+    pub(super) fn stays_for_job(&self) -> bool {
+        !self.service.sentinel.has_failed_for_long.load(SeqCst) && self.may_host_hold_job()
     }
 
     /// Whether an error would send the client to Sentinel for another master.

@@ -23,8 +23,6 @@ use tokio::time::Instant;
 
 /// Beyond this many hosts, those without a connection are forgotten early.
 const HOSTS_MAX: usize = 16_384;
-/// A host that has never recorded a job may still be Celery's, for this long after a pop.
-const FIRST_RECORD_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Failures of a connection belong to one outage if they are less than this apart.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
@@ -46,14 +44,11 @@ struct HostState {
     connections: usize,
     /// The number of its [`PopAttempt`]s.
     pop_attempts: usize,
-    /// When a blocking pop last returned a job.
-    last_pop: Option<Instant>,
-    /// Whether it [records its jobs](JobRecord).
-    records_jobs: bool,
-    /// The number of its connections whose latest blocking pop has returned a job.
+    /// The number of its connections whose latest blocking pop or move has returned a job.
     connections_with_job: usize,
-    /// The number of those jobs whose record has not arrived.
-    unrecorded_jobs: usize,
+    /// The number of those jobs that it *holds*: no [`JobRecord`] has arrived for them. RQ holds a job while it
+    /// runs. Celery holds one until it has read the reply to its pop, which may have to outwait an outage.
+    held_jobs: usize,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
@@ -63,24 +58,16 @@ impl HostState {
         HostState {
             connections: 0,
             pop_attempts: 0,
-            last_pop: None,
-            records_jobs: false,
             connections_with_job: 0,
-            unrecorded_jobs: 0,
+            held_jobs: 0,
             remembered_until: Instant::now(),
         }
     }
 
-    /// Celery reads the reply to its pop only after its other commands, which may outwait an outage.
-    fn awaits_record(&self) -> bool {
-        let has_just_popped = self.last_pop.is_some_and(|popped| popped.elapsed() < FIRST_RECORD_DELAY_MAX);
-        self.unrecorded_jobs > 0 && (self.records_jobs || has_just_popped)
-    }
-
-    /// A worker that pops again, or leaves, no longer needs a record for its previous job.
+    /// A worker that pops again, or leaves, no longer holds its previous job.
     fn release_job(&mut self) {
         self.connections_with_job -= 1;
-        self.unrecorded_jobs = self.unrecorded_jobs.min(self.connections_with_job);
+        self.held_jobs = self.held_jobs.min(self.connections_with_job);
     }
 }
 
@@ -102,7 +89,7 @@ impl Drop for PopAttempt<'_> {
 struct BlockedConnection {
     hosts: Arc<WorkerHosts>,
     host: WorkerHost,
-    /// Whether its latest blocking pop has returned a job.
+    /// Whether its latest blocking pop or move has returned a job.
     has_job: bool,
 }
 
@@ -170,9 +157,8 @@ impl BlockedConnection {
         self.release_job();
         self.has_job = true;
         self.hosts.update(self.host, |state| {
-            state.last_pop = Some(Instant::now());
             state.connections_with_job += 1;
-            state.unrecorded_jobs += 1;
+            state.held_jobs += 1;
         });
     }
 
@@ -220,21 +206,26 @@ impl Session {
         Some(PopAttempt { hosts, host })
     }
 
-    /// Whether a worker on the client's host may have taken a job that it has not recorded yet.
+    /// Whether a worker on the client's host holds a job, or may just be taking one.
     pub(super) fn may_host_hold_job(&self) -> bool {
-        self.with_host_state(|state| state.pop_attempts > 0 || state.awaits_record()).unwrap_or(false)
+        self.with_host_state(|state| state.pop_attempts > 0 || state.held_jobs > 0).unwrap_or(false)
     }
 
-    /// Whether the client may be a worker that has yet to record its job, in whichever keyspace.
-    pub(super) fn has_host_unrecorded_job(&self) -> bool {
+    /// Whether a worker on the client's host holds a job, in whichever keyspace.
+    pub(super) fn does_host_hold_job(&self) -> bool {
         let own_address = self.client.address.ip();
         !self.may_give_up_silently()
             && lock(&self.service.workers.states)
                 .iter()
-                .any(|((address, _), state)| *address == own_address && state.awaits_record())
+                .any(|((address, _), state)| *address == own_address && state.held_jobs > 0)
     }
 
-    /// Records that a blocking pop has returned a job.
+    /// Whether the connection's latest blocking pop or move has returned a job.
+    pub(crate) fn has_taken_job(&self) -> bool {
+        self.worker.blocked.borrow().as_ref().is_some_and(|blocked| blocked.has_job)
+    }
+
+    /// Records that a blocking pop or move has returned a job.
     pub(crate) fn record_popped_job(&self) {
         if let Some(blocked) = &mut *self.worker.blocked.borrow_mut() {
             blocked.take_job();
@@ -246,8 +237,7 @@ impl Session {
         if let Some(host) = self.worker_host() {
             self.worker.is_recording_job.set(true);
             self.service.workers.update(host, |state| {
-                state.records_jobs = true;
-                state.unrecorded_jobs = state.unrecorded_jobs.saturating_sub(1);
+                state.held_jobs = state.held_jobs.saturating_sub(1);
                 state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
             });
         }
@@ -260,13 +250,13 @@ impl Session {
     }
 
     /// Whether the client is a worker that is known to wait, and for which waiting is better than an error.
-    /// A client of Sentinel may find another master. But RQ exits if its connection closes during a job.
+    /// A client of Sentinel may find another master. But RQ fails its job or exits if a connection closes.
     pub(crate) fn waits_as_worker(&self, scope: WorkerScope) -> bool {
         let has_blocked = self.worker.blocked.borrow().is_some();
         let is_in_scope = match scope {
             WorkerScope::Nothing => false,
             WorkerScope::BlockedConnections => has_blocked,
-            WorkerScope::Host => has_blocked || !self.would_move_after_error(),
+            WorkerScope::Host => has_blocked || !self.would_move_after_error() || self.stays_for_job(),
         };
         is_in_scope && self.is_known_connected() && self.is_on_worker_host()
     }

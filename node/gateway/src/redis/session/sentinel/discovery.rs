@@ -51,7 +51,7 @@ pub(crate) async fn answer(session: &Session, query: SentinelQuery) -> Frame {
 }
 
 /// Chooses the client's master, and tells that gateway to expect it: a ready peer that the port prefers,
-/// otherwise this gateway while its node is ready, or has handed the client's host a job that it has not recorded.
+/// otherwise this gateway while its node is ready, or while a worker on the client's host holds one of its jobs.
 async fn refer(session: &Session) -> Option<RedisAddress> {
     let store = session.store();
     let visitor = session.visitor();
@@ -73,8 +73,8 @@ async fn refer(session: &Session) -> Option<RedisAddress> {
     let sentinel = &session.service.sentinel;
     if is_ready {
         sentinel.expect(visitor);
-    } else if !sentinel.has_failed_for_long.load(SeqCst) && session.has_host_unrecorded_job() {
-        // Without a master, Celery would drop that job.
+    } else if !sentinel.has_failed_for_long.load(SeqCst) && session.does_host_hold_job() {
+        // Without a master for a new connection, Celery would drop that job, and RQ would fail it.
         sentinel.add_referral(visitor);
     } else {
         return None;

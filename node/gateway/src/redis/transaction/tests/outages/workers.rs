@@ -2,9 +2,11 @@
 
 use super::super::threads::{Fault, run_with_faults};
 use super::super::{eval, job_record};
-use super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, request, run, send};
+use super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, request, run, run_with, send};
+use crate::config::Config;
 use crate::redis::session::sentinel::monitor;
 use crate::redis::session::workers::await_first_quorum;
+use crate::store::fake;
 use anser_model::KeyspaceId;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::gateway::Visitor;
@@ -63,6 +65,12 @@ fn refer(outage: &Outage) {
     service.sentinel.refer_backdated(Visitor { host, library: "redis-py".into() });
 }
 
+/// Like [`start_worker`], for a worker that has finished its job.
+async fn start_idle_worker(popper: &mut Client<'_>, child: &mut Client<'_>) {
+    start_worker(popper, child).await;
+    popper.run("BRPOP empty 1").await;
+}
+
 /// Begins an outage of 40 s, which Sentinel has noticed.
 fn fail_master(outage: &Outage, onset: Onset) {
     outage.begin(onset, 40);
@@ -85,9 +93,35 @@ fn client_of_sentinel_waits_on_a_failing_node_to_record_its_job() {
 fn client_of_sentinel_waits_on_the_connection_that_has_blocked() {
     run(async |popper, child, outage| {
         refer(outage);
-        start_worker(popper, child).await;
+        start_idle_worker(popper, child).await;
         fail_master(outage, Onset::Refusal);
         assert_eq!(popper.run("HSET worker state busy").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn client_of_sentinel_waits_on_any_connection_while_its_host_runs_a_job() {
+    for pop in ["BRPOP jobs 1", "BLMOVE jobs started LEFT RIGHT 1"] {
+        run(async |child, popper, outage| {
+            refer(outage);
+            start_idle_worker(popper, child).await;
+            popper.run(pop).await;
+            sleep(Duration::from_secs(100)).await;
+            fail_master(outage, Onset::Refusal);
+            assert_eq!(child.run("HSET job state finished").await, Frame::Integer(1), "{pop}");
+        });
+    }
+}
+
+#[test]
+fn idle_timeout_spares_a_worker_until_it_has_finished_its_job() {
+    let config = Config { idle_timeout: Some(Duration::from_secs(10)), ..fake::config() };
+    run_with(config, async |popper, _, _| {
+        popper.run(HANDSHAKE).await;
+        popper.run("BRPOP jobs 1").await;
+        sleep(Duration::from_secs(200)).await;
+        assert_eq!(popper.run("BRPOP empty 1").await, Frame::Null);
+        assert_eq!(remaining_output(popper).await, "");
     });
 }
 
@@ -95,7 +129,7 @@ fn client_of_sentinel_waits_on_the_connection_that_has_blocked() {
 fn client_of_sentinel_waits_for_its_write_in_doubt() {
     run(async |child, popper, outage| {
         refer(outage);
-        start_worker(popper, child).await;
+        start_idle_worker(popper, child).await;
         fail_master(outage, Onset::LostReply);
         assert_eq!(child.run("HSET job state started").await, Frame::Integer(1));
     });
@@ -110,7 +144,7 @@ fn other_connection_through_sentinel_closes_instead_of_sending_an_error() {
     ] {
         run(async |child, popper, outage| {
             refer(outage);
-            start_worker(popper, child).await;
+            start_idle_worker(popper, child).await;
             fail_master(outage, Onset::Refusal);
             let sent = Instant::now();
             send(child, input).await;
@@ -123,7 +157,7 @@ fn other_connection_through_sentinel_closes_instead_of_sending_an_error() {
 #[test]
 fn subscriber_of_sentinel_stays_while_a_pop_of_its_host_is_in_doubt() {
     for (onset, outage_s, moves_after_s) in
-        [(Onset::Refusal, 40, 0..3), (Onset::LostReply, 40, 50..55), (Onset::LostReply, 300, 149..153)]
+        [(Onset::Refusal, 40, 0..3), (Onset::LostReply, 40, 149..153), (Onset::LostReply, 300, 149..153)]
     {
         run(async |subscriber, popper, outage| {
             tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
@@ -144,18 +178,17 @@ fn subscriber_of_sentinel_stays_while_a_pop_of_its_host_is_in_doubt() {
 }
 
 #[test]
-fn failing_node_names_itself_only_to_a_host_that_has_just_got_a_job() {
-    for (library, delay_s, is_named) in
-        [("redis-py", 1, true), ("redis-py", 11, false), ("ioredis", 1, false)]
+fn failing_node_names_itself_only_to_a_host_that_holds_a_job() {
+    for (library, queue, is_named) in
+        [("redis-py", "jobs", true), ("redis-py", "empty", false), ("ioredis", "jobs", false)]
     {
         run(async |popper, other, _| {
             popper.run(HANDSHAKE).await;
             other.run(&format!("CLIENT SETINFO LIB-NAME {library}")).await;
             other.run("LLEN jobs").await;
-            popper.run("BRPOP jobs 1").await;
+            popper.run(&format!("BRPOP {queue} 1")).await;
             popper.fake.is_serving.set(false);
-            sleep(Duration::from_secs(delay_s)).await;
-            assert_eq!(other.run("SENTINEL MASTERS").await.is_error(), !is_named, "{library}, {delay_s} s");
+            assert_eq!(other.run("SENTINEL MASTERS").await.is_error(), !is_named, "{library}, {queue}");
         });
     }
 }
@@ -166,7 +199,6 @@ fn failing_node_names_itself_to_celery_until_its_job_is_recorded_or_given_up() {
         run(async |popper, other, _| {
             popper.run(HANDSHAKE).await;
             other.run(HANDSHAKE).await;
-            other.exec(job_record()).await;
             popper.run("BRPOP jobs 1").await;
             other.fake.is_serving.set(false);
             sleep(Duration::from_secs(100)).await;
@@ -199,7 +231,7 @@ fn record_of_a_job_makes_its_host_a_worker_at_a_node_that_has_seen_no_pop() {
 fn error_is_sent_if_a_resend_could_repeat_a_write() {
     run(async |child, popper, outage| {
         refer(outage);
-        start_worker(popper, child).await;
+        start_idle_worker(popper, child).await;
         fail_master(outage, Onset::LostReply);
         send(child, "INCR count\r\nLLEN jobs\r\n").await;
         assert!(is_error(&child.read().await, "UNKNOWN"));
@@ -249,14 +281,21 @@ fn record_of_a_job_outwaits_a_long_outage_with_a_long_stall() {
 }
 
 #[test]
-fn overloaded_node_sheds_a_block_unless_it_records_a_job() {
-    let other_block = ["ZADD index 1 tag", "HSET articles tag text"].map(request);
-    for (block, waits) in [(job_record(), true), (other_block, false)] {
+fn overloaded_node_sheds_only_the_commands_of_other_clients() {
+    let other_block = || ["ZADD index 1 tag", "HSET articles tag text"].map(request);
+    for (is_worker, block, outage_s, waits) in [
+        (false, job_record(), 200, true),
+        (true, other_block(), 100, true),
+        (false, other_block(), 100, false),
+    ] {
         run(async |client, _, outage| {
             client.run(HANDSHAKE).await;
+            if is_worker {
+                client.run("BRPOP empty 3").await;
+            }
             let mut flood = outage.service.upgrade().unwrap().store.claim_share(KeyspaceId(1));
             flood.report_held(usize::MAX);
-            outage.begin(Onset::UnseenContention, 200);
+            outage.begin(Onset::UnseenContention, outage_s);
             assert_eq!(client.exec(block).await == Frame::Array(vec![Frame::Integer(1); 2]), waits);
         });
     }
