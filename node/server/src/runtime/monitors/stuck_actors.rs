@@ -5,8 +5,9 @@ use anser_host::{ActorHandle, ActorWatchdog};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
-/// How long an actor may be stuck before the process aborts, to be restarted by its supervisor.
-const STUCK_ABORT_AFTER: Duration = Duration::from_secs(30);
+/// The process aborts, to be restarted by its supervisor, once so many polls in a row have found an actor stuck.
+const STUCK_POLLS_MAX: u32 = 30;
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Watches all actors until the returned watchdog is dropped.
 pub(crate) fn watch(switchboard: &Switchboard) -> Result<ActorWatchdog> {
@@ -17,8 +18,7 @@ pub(crate) fn watch(switchboard: &Switchboard) -> Result<ActorWatchdog> {
     let stuck = |handle: &ActorHandle| {
         let handle = handle.clone();
         let watch = move || {
-            std::thread::sleep(STUCK_ABORT_AFTER);
-            if handle.status().stuck {
+            if stays_stuck(|| handle.status().stuck, POLL_INTERVAL) {
                 tracing::error!(
                     actor = handle.name(),
                     slot = handle.slot(),
@@ -32,4 +32,26 @@ pub(crate) fn watch(switchboard: &Switchboard) -> Result<ActorWatchdog> {
         }
     };
     ActorWatchdog::start(handles, stuck).context("cannot start the actor watchdog")
+}
+
+/// Counts polls rather than elapsed time. A step that a pause of the process has interrupted looks stuck for a
+/// moment, and so may a step after the next pause.
+fn stays_stuck(mut is_stuck: impl FnMut() -> bool, interval: Duration) -> bool {
+    (0..STUCK_POLLS_MAX).all(|_| {
+        std::thread::sleep(interval);
+        is_stuck()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn actor_that_has_advanced_between_two_pauses_does_not_stay_stuck() {
+        for (advances_at, expected) in [(None, true), (Some(0), false), (Some(STUCK_POLLS_MAX - 2), false)] {
+            let mut polls = 0..;
+            assert_eq!(stays_stuck(|| polls.next() != advances_at, Duration::ZERO), expected);
+        }
+    }
 }
