@@ -94,9 +94,12 @@ def run(name: str, options: argparse.Namespace) -> bool:
     with slowable_disks(name), servers.anser(options.anser, *words) as cluster:
         has_passed = check(name, scale | variables(cluster))
         for node_log in cluster.directory.glob("*/*log"):
-            for line in node_log.read_text().splitlines():
+            lines = node_log.read_text().splitlines()
+            for line in lines:
                 if "refused a Redis command" in line:
                     print(line)
+            if not has_passed:
+                print(f"The log of {node_log.parent.name}:", *lines[-LOG_LINES:], sep="\n")
         return has_passed
 
 
