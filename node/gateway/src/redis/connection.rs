@@ -304,6 +304,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             self.session.has_failed_watch.set(false);
             if self.pipeline.replies.is_empty() && self.encoding.is_none() {
                 self.answered_writes = self.session.writes();
+                self.session.end_worker_wait();
             }
         }
     }

@@ -25,6 +25,9 @@ use tokio::time::Instant;
 const HOSTS_MAX: usize = 16_384;
 /// Failures of a connection belong to one outage if they are less than this apart.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
+/// How long a host still holds a job after the connection that has popped it has closed. A failing node closes
+/// that connection itself, and may count as failing for some seconds after the pop has succeeded.
+const HOLD_AFTER_CLOSE: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -49,6 +52,8 @@ struct HostState {
     /// The number of those jobs that it *holds*: no [`JobRecord`] has arrived for them. RQ holds a job while it
     /// runs. Celery holds one until it has read the reply to its pop, which may have to outwait an outage.
     held_jobs: usize,
+    /// The end of the latest [`HOLD_AFTER_CLOSE`].
+    held_until: Instant,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
@@ -60,8 +65,13 @@ impl HostState {
             pop_attempts: 0,
             connections_with_job: 0,
             held_jobs: 0,
+            held_until: Instant::now(),
             remembered_until: Instant::now(),
         }
+    }
+
+    fn holds_job(&self) -> bool {
+        self.held_jobs > 0 || Instant::now() < self.held_until
     }
 
     /// A worker that pops again, or leaves, no longer holds its previous job.
@@ -98,7 +108,9 @@ struct BlockedConnection {
 pub(super) struct SessionWorker {
     /// Set once it has blocked for a job.
     blocked: RefCell<Option<BlockedConnection>>,
-    outage: Cell<Option<OutageTimes>>,
+    /// The first failure of its current pipeline in the current outage.
+    first_failure: Cell<Option<Instant>>,
+    last_failure: Cell<Option<Instant>>,
     /// Set while a [`JobRecord`] exists.
     is_recording_job: Cell<bool>,
 }
@@ -110,12 +122,6 @@ impl Drop for JobRecord<'_> {
     fn drop(&mut self) {
         self.0.is_recording_job.set(false);
     }
-}
-
-#[derive(Clone, Copy)]
-struct OutageTimes {
-    first_failure: Instant,
-    last_failure: Instant,
 }
 
 /// The connections on which a command waits for its worker's sake. Other programs may share the worker's
@@ -171,11 +177,14 @@ impl BlockedConnection {
 
 impl Drop for BlockedConnection {
     fn drop(&mut self) {
-        self.release_job();
         self.hosts.update(self.host, |state| {
+            if self.has_job && state.held_jobs > 0 {
+                state.held_until = Instant::now() + HOLD_AFTER_CLOSE;
+            }
             state.connections -= 1;
             state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
         });
+        self.release_job();
     }
 }
 
@@ -208,7 +217,7 @@ impl Session {
 
     /// Whether a worker on the client's host holds a job, or may just be taking one.
     pub(super) fn may_host_hold_job(&self) -> bool {
-        self.with_host_state(|state| state.pop_attempts > 0 || state.held_jobs > 0).unwrap_or(false)
+        self.with_host_state(|state| state.pop_attempts > 0 || state.holds_job()).unwrap_or(false)
     }
 
     /// Whether a worker on the client's host holds a job, in whichever keyspace.
@@ -217,7 +226,7 @@ impl Session {
         !self.may_give_up_silently()
             && lock(&self.service.workers.states)
                 .iter()
-                .any(|((address, _), state)| *address == own_address && state.held_jobs > 0)
+                .any(|((address, _), state)| *address == own_address && state.holds_job())
     }
 
     /// Whether the connection's latest blocking pop or move has returned a job.
@@ -273,7 +282,7 @@ impl Session {
     pub(crate) fn would_error_end_worker(&self) -> bool {
         let may_be_unknown_worker =
             self.service.workers.are_unknown.load(SeqCst) && self.worker_host().is_some();
-        self.current_outage().is_some()
+        self.is_in_outage()
             || (self.would_move_after_error() && self.is_on_worker_host())
             || may_be_unknown_worker
     }
@@ -282,15 +291,22 @@ impl Session {
     /// another, so they share that end.
     pub(crate) fn record_worker_failure(&self) -> Instant {
         let now = Instant::now();
-        let first_failure = self.current_outage().map_or(now, |outage| outage.first_failure);
-        self.worker.outage.set(Some(OutageTimes { first_failure, last_failure: now }));
+        let first_failure = self.worker.first_failure.get().filter(|_| self.is_in_outage()).unwrap_or(now);
+        self.worker.first_failure.set(Some(first_failure));
+        self.worker.last_failure.set(Some(now));
         // The worker cannot block for a job again before the outage ends, however long that takes.
         self.with_host_state(|state| state.remembered_until = now + DELAY_WAIT_MAX);
         first_failure + DELAY_WAIT_MAX
     }
 
-    fn current_outage(&self) -> Option<OutageTimes> {
-        self.worker.outage.get().filter(|outage| Instant::now() < outage.last_failure + OUTAGE_GAP)
+    /// Gives the next pipeline a wait of its own. Under a lasting overload, a worker's commands fail often, but
+    /// each of them soon succeeds.
+    pub(crate) fn end_worker_wait(&self) {
+        self.worker.first_failure.set(None);
+    }
+
+    fn is_in_outage(&self) -> bool {
+        self.worker.last_failure.get().is_some_and(|failure| Instant::now() < failure + OUTAGE_GAP)
     }
 
     fn with_host_state<T>(&self, visit: impl FnOnce(&mut HostState) -> T) -> Option<T> {

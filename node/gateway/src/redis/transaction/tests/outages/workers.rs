@@ -126,6 +126,35 @@ fn idle_timeout_spares_a_worker_until_it_has_finished_its_job() {
 }
 
 #[test]
+fn idle_timeout_closes_a_connection_an_hour_after_its_pop() {
+    let config = Config { idle_timeout: Some(Duration::from_secs(10)), ..fake::config() };
+    run_with(config, async |popper, _, _| {
+        popper.run(HANDSHAKE).await;
+        popper.run("BRPOP jobs 1").await;
+        sleep(Duration::from_secs(3590)).await;
+        let resumed = Instant::now();
+        assert_eq!(remaining_output(popper).await, "");
+        assert!((9..12).contains(&resumed.elapsed().as_secs()), "{:?}", resumed.elapsed());
+    });
+}
+
+#[test]
+fn host_holds_the_job_of_a_pop_whose_connection_the_failing_node_has_closed() {
+    run(async |popper, other, outage| {
+        refer(outage);
+        start_idle_worker(popper, other).await;
+        outage.begin(Onset::LostReply, 40);
+        send(popper, "BRPOP jobs 1\r\n").await;
+        sleep(Duration::from_secs(5)).await;
+        outage.service.upgrade().unwrap().sentinel.fail();
+        assert_eq!(remaining_output(popper).await, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+        other.fake.is_serving.set(false);
+        sleep(Duration::from_secs(5)).await;
+        assert!(!other.run("SENTINEL MASTERS").await.is_error());
+    });
+}
+
+#[test]
 fn client_of_sentinel_waits_for_its_write_in_doubt() {
     run(async |child, popper, outage| {
         refer(outage);
@@ -209,7 +238,7 @@ fn failing_node_names_itself_to_celery_until_its_job_is_recorded_or_given_up() {
                 "next pop" => drop(popper.run("BRPOP empty 1").await),
                 _ => popper.stream.shutdown().await.unwrap(),
             }
-            sleep(Duration::from_secs(1)).await;
+            sleep(Duration::from_secs(if ending == "departure" { 12 } else { 1 })).await;
             other.fake.is_serving.set(false);
             assert!(other.run("SENTINEL MASTERS").await.is_error(), "{ending}");
         });
@@ -371,6 +400,17 @@ fn commands_of_a_pipeline_share_the_limit_of_the_wait() {
         // The connection closes instead of sending the last error.
         assert_eq!(remaining_output(child).await.lines().filter(|line| line.starts_with('-')).count(), 199);
         assert!(sent.elapsed() < Duration::from_secs(180), "{:?}", sent.elapsed());
+    });
+}
+
+#[test]
+fn each_pipeline_of_a_worker_has_its_own_limit() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        for _ in 0..5 {
+            outage.begin(Onset::Refusal, 100);
+            assert_eq!(child.run("LLEN jobs").await, Frame::Integer(1));
+        }
     });
 }
 
