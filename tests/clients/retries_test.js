@@ -7,6 +7,7 @@ import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as anser from "../../wire/javascript/src/index.js";
 import { Transport } from "../../wire/javascript/src/transport.js";
+import { Turns } from "../../wire/javascript/src/turns.js";
 
 const BUSY = { status: 503, type: "urn:anser:problem:node-busy" };
 const UNKNOWN = { status: 504, type: "urn:anser:problem:unknown-outcome" };
@@ -37,11 +38,13 @@ class Fixture {
   open = [];
 
   /**
-   * Starts a server with one response, which advances the clock by `takesMs`. Returns its URL.
+   * Starts a server with one response, which advances the clock by `takesMs`. It refuses the first request
+   * for `busyKey`. Returns its URL.
    * @param {number} status
    * @param {unknown} body
+   * @param {string} [busyKey]
    */
-  async serve(status, body, takesMs = 0) {
+  async serve(status, body, takesMs = 0, busyKey) {
     const server = http.createServer((request, response) => {
       const url = `http://${request.headers.host}`;
       this.asked.push(url);
@@ -50,8 +53,11 @@ class Fixture {
       const attempt = query.get("attempt");
       if (attempt) this.attempts.push([attempt, Number(request.headers["anser-first-sent-at-ms"])]);
       skippedMs += takesMs;
-      response.statusCode = status;
-      request.on("end", () => response.end(typeof body === "string" ? body : JSON.stringify(body)));
+      const isBusy = busyKey !== undefined && request.url?.includes(busyKey);
+      if (isBusy) busyKey = undefined;
+      const content = isBusy ? BUSY : body;
+      response.statusCode = isBusy ? 503 : status;
+      request.on("end", () => response.end(typeof content === "string" ? content : JSON.stringify(content)));
       request.on("data", (chunk) => this.bodies.push(String(chunk)));
     });
     await once(server.listen(0, "127.0.0.1"), "listening");
@@ -155,6 +161,44 @@ check("a burst takes turns, and the later requests avoid a failed node", async (
   // The first failures pass their turns on before the node is avoided.
   const refusals = fixture.asked.filter((url) => url === failing).length;
   assert.ok(refusals <= 2 * 64, `${refusals}`);
+});
+
+check("a request at the end of a long burst is retried", async (fixture) => {
+  const db = new anser.Client({ urls: [await fixture.serve(200, {}, 50, "k999")] }, { timeoutMs: 30_000 });
+  fixture.open.unshift(db);
+  const bank = db.keyspace("bank", anser.JSON);
+  await Promise.all(Array.from({ length: 1000 }, (_, number) => bank.put(`k${number}`, 1)));
+  assert.equal(fixture.asked.length, 1001);
+});
+
+check("waiting requests fail unsent in a long outage", async (fixture) => {
+  const bank = fixture.connect(await fixture.serve(503, BUSY, 200));
+  await Promise.all(Array.from({ length: 1000 }, () => assert.rejects(bank.put("a", 1), anser.Unavailable)));
+  assert.ok(fixture.asked.length < 300, `${fixture.asked.length}`);
+});
+
+check("batches that wait for a value leave the turns to other requests", async (fixture) => {
+  const server = http.createServer((request, response) => request.method === "GET" && response.end("7"));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+  const db = new anser.Client({ urls: [`http://127.0.0.1:${port}`] });
+  fixture.open.push(db, server);
+  const bank = db.keyspace("bank", anser.JSON);
+  for (let count = 0; count < 100; count++) {
+    bank.batch([{ op: "get", key: "a" }, { op: "delete", key: "a" }], { atomic: true }).catch(() => {});
+  }
+  assert.equal(await bank.get("a"), 7);
+});
+
+test("an aborted request gives up its place in the queue", async () => {
+  const turns = new Turns(1);
+  const end = await turns.take();
+  const controller = new AbortController();
+  const [aborted, next] = [turns.take(controller.signal), turns.take()];
+  controller.abort();
+  await assert.rejects(aborted, { name: "AbortError" });
+  end();
+  await next;
 });
 
 check("a repeat carries the time of the first attempt in doubt", async (fixture) => {

@@ -1,6 +1,8 @@
 """The Python client against scripted servers, for the failures that real nodes cannot produce on demand."""
 
 import asyncio
+import contextlib
+import gc
 import json
 import ssl
 import threading
@@ -37,8 +39,11 @@ class Retries(unittest.TestCase):
         time_ns = time.time_ns
         self.enterContext(patch("time.time_ns", lambda: time_ns() + int(self.skipped_s * 1e9)))
 
-    def serve(self, status: int, body: object, takes_s: float = 0) -> str:
-        """Starts a server with one response, which advances the clock by `takes_s`. Returns its URL."""
+    def serve(self, status: int, body: object, takes_s: float = 0, busy_at: int | None = None) -> str:
+        """Starts a server with one response, which advances the clock by `takes_s`. Returns its URL.
+
+        It refuses the request with the index `busy_at`.
+        """
         test = self
         content = (body if isinstance(body, str) else json.dumps(body)).encode()
 
@@ -50,9 +55,10 @@ class Retries(unittest.TestCase):
                 if "attempt" in query:
                     test.attempts.append((query["attempt"][0], int(self.headers["Anser-First-Sent-At-Ms"])))
                 test.skipped_s += takes_s
-                self.send_response_only(status)
+                is_busy = len(test.requests) - 1 == busy_at
+                self.send_response_only(503 if is_busy else status)
                 self.end_headers()
-                self.wfile.write(content)
+                self.wfile.write(json.dumps(BUSY).encode() if is_busy else content)
 
             do_PUT = do_POST = do_GET
 
@@ -125,6 +131,55 @@ class Retries(unittest.TestCase):
         with patch("anser.asynchronous.REQUESTS_MAX", 3):
             asyncio.run(burst())
         self.assertEqual((self.asked().count(failing), len(self.requests)), (3, 43))
+
+    def burst(self, url: str, puts: int) -> list[type]:
+        """Sends puts at once, with a single turn. Returns the types of their results."""
+
+        async def send() -> Any:
+            async with anser.AsyncClient(anser.Cluster([url]), timeout=3000) as db:
+                bank = db.keyspace("bank", anser.JSON)
+                return await asyncio.gather(*(bank.put("a", 1) for _ in range(puts)), return_exceptions=True)
+
+        with patch("anser.asynchronous.REQUESTS_MAX", 1):
+            return list(map(type, asyncio.run(send())))
+
+    def test_request_at_the_end_of_a_long_burst_is_retried(self) -> None:
+        url = self.serve(200, {}, takes_s=5, busy_at=19)
+        self.assertEqual(self.burst(url, 20), [anser.Written] * 20)
+
+    def test_waiting_requests_fail_unsent_in_a_long_outage(self) -> None:
+        self.assertEqual(self.burst(self.serve(503, BUSY, takes_s=4), 100), [anser.Unavailable] * 100)
+        self.assertLess(len(self.requests), 10)
+
+    def test_cancelled_requests_leave_no_connection_behind(self) -> None:
+        connections = set()
+
+        async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            connections.add(writer)
+            with contextlib.suppress(asyncio.IncompleteReadError, OSError), contextlib.closing(writer):
+                while await reader.readuntil(b"\r\n\r\n"):
+                    writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n7")
+            connections.remove(writer)
+
+        async def cancel_at_each_step() -> None:
+            async with await asyncio.start_server(answer, "127.0.0.1") as server:
+                url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
+                async with anser.AsyncClient(anser.Cluster([url]), timeout=30) as db:
+                    bank = db.keyspace("bank", anser.JSON)
+                    for steps in list(range(60)) * 5:
+                        task = asyncio.create_task(bank.get("a"))
+                        for _ in range(steps):
+                            await asyncio.sleep(0)
+                        task.cancel()
+                        await asyncio.gather(task, return_exceptions=True)
+                    self.assertEqual(await bank.get("a"), 7)
+                    gc.collect()
+                    await asyncio.sleep(0.2)
+                    self.assertEqual(len(connections), 1)
+                await asyncio.sleep(0.2)
+                self.assertEqual(connections, set())
+
+        asyncio.run(cancel_at_each_step())
 
     def test_repeat_carries_the_time_of_the_first_attempt_in_doubt(self) -> None:
         urls = [self.serve(503, BUSY, takes_s=40), *(self.serve(504, UNKNOWN, takes_s=2) for _ in "ab")]

@@ -48,10 +48,12 @@ const TIMEOUT_DEFAULT_MS = 2000;
 /** The wait for a reply that may hold the only copy of a value, unless the application has set a timeout. */
 const HANDOVER_WAIT_MS = 300_000;
 /**
- * Further requests wait for their turn. Each needs a connection, and hundreds of handshakes at once would all
- * time out.
+ * Further requests of a kind wait for their turn. Each needs a connection, and hundreds of handshakes at once
+ * would all time out.
  */
 const REQUESTS_MAX = 64;
+/** A waiting request fails unsent once all nodes have failed other requests for this long, and for `retryForMs`. */
+const QUEUE_OUTAGE_MIN_MS = 15_000;
 const CONNECT_WITHIN_MS = 2000;
 /** A node that has not replied this long after its own time limit counts as stalled. */
 const REPLY_MARGIN_MS = 2000;
@@ -72,7 +74,13 @@ export class Nodes {
   #authorization;
   #limits;
   #clockOffsetMs = 0;
-  #turns = new Turns(REQUESTS_MAX);
+  /** When an attempt has last had a final answer. */
+  #servedAt = -Infinity;
+  #ordinaryTurns = new Turns(REQUESTS_MAX);
+  /** A key soon forgets a result, so a repeat must not wait behind a burst. */
+  #repeatTurns = new Turns(REQUESTS_MAX);
+  /** Such a request can take minutes. */
+  #handoverTurns = new Turns(REQUESTS_MAX);
 
   /**
    * @param {Cluster} cluster
@@ -130,16 +138,18 @@ export class Nodes {
     let excusedWaits = 0;
     let clockCorrections = 0;
     for (;;) {
-      // A key soon forgets a result, so a repeat does not wait. Nor does a request that may stay idle.
-      const endTurn = doubt || call.isStream ? undefined : await this.#turns.take();
+      // A stream may stay idle, so it needs no turn.
+      const turn = call.isStream ? undefined : await this.#awaitTurn(call, doubt);
+      firstStarted += turn?.servedMs ?? 0;
       const started = performance.now();
       const node = this.#preferred(untried);
       if (call.isRepeatable && !doubt) firstAttempt = new FirstAttempt(this.#clockOffsetMs);
-      const outcome = await this.#attempt(node.url, { ...call, headers }, firstAttempt).finally(endTurn);
+      const outcome = await this.#attempt(node.url, { ...call, headers }, firstAttempt).finally(turn?.end);
+      const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
+      if (!isTemporary) this.#servedAt = performance.now();
       if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
       call.signal?.throwIfAborted();
       if (outcome instanceof ConditionFailed || outcome.isForgotten) throw outcome;
-      const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
       if (!isTemporary) throw doubt ?? outcome;
       if (firstAttempt && outcome.arrivedAtMs !== undefined) {
         this.#clockOffsetMs = outcome.arrivedAtMs - firstAttempt.leftAtMs;
@@ -167,6 +177,31 @@ export class Nodes {
   }
 
   /**
+   * `servedMs` is the part of the wait in which other requests were served. It does not count as retrying.
+   * @param {Call} call
+   * @param {UnknownOutcome | undefined} doubt
+   */
+  async #awaitTurn(call, doubt) {
+    const queuedAt = performance.now();
+    const briefTurns = doubt ? this.#repeatTurns : this.#ordinaryTurns;
+    const end = await (this.#isPatient(call) ? this.#handoverTurns : briefTurns).take(call.signal);
+    const outageStart = Math.max(queuedAt, this.#servedAt);
+    const outageMs = performance.now() - outageStart;
+    const haveAllFailed = this.#nodes.every((node) => node.failedAt > outageStart);
+    if (haveAllFailed && outageMs >= Math.max(this.#limits.retryForMs, QUEUE_OUTAGE_MIN_MS)) {
+      end();
+      const seconds = Math.round(outageMs / 1000);
+      throw doubt ?? new Unavailable(`no node has served the earlier requests for ${seconds} s`);
+    }
+    return { end, servedMs: outageStart - queuedAt };
+  }
+
+  /** @param {Call} call */
+  #isPatient(call) {
+    return call.handsOverData && this.#limits.timeoutMs === undefined;
+  }
+
+  /**
    * The first node that has not failed recently, or else the one whose failure is the oldest.
    * @param {Set<Node>} nodes
    */
@@ -188,7 +223,7 @@ export class Nodes {
     const timeoutMs = Math.max(this.#limits.timeoutMs ?? TIMEOUT_DEFAULT_MS, timeoutMinMs) +
       (body?.length ?? 0) * UPLOAD_MS_PER_BYTE;
     // Without `timeout`, the node asks for the outcome for as long as the connection is open.
-    const isPatient = call.handsOverData && this.#limits.timeoutMs === undefined;
+    const isPatient = this.#isPatient(call);
     const timeout = isPatient ? undefined : duration(timeoutMs);
     const attempt = firstAttempt && (firstAttempt.sentAtMs === undefined ? "first" : "repeat");
     const query = new URLSearchParams(withoutUndefined({ ...call.parameters, timeout, attempt }));

@@ -6,12 +6,24 @@ from contextlib import AsyncExitStack
 from functools import wraps
 from typing import Any, Generic, ParamSpec, Self
 
-import httpx
-
-from .effects import IO_ERRORS, AwaitTurn, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
+from .async_pool import AsyncPool
+from .effects import (
+    IO_ERRORS,
+    AwaitTurn,
+    Emit,
+    Pause,
+    Queue,
+    R,
+    Receive,
+    Send,
+    Steps,
+    Stream,
+    advance,
+    emit_result,
+)
 from .operations import Level, Operations
 from .profiles import Cluster
-from .retries import POOL_LIMITS, REQUESTS_MAX, RETRY_FOR_DEFAULT_S, Nodes
+from .retries import REQUESTS_MAX, RETRY_FOR_DEFAULT_S, Nodes
 from .values import Codec, Resolver, T
 
 P = ParamSpec("P")
@@ -45,8 +57,8 @@ class AsyncClient:
         self, cluster: Cluster, *, timeout: float | None = None, retry_for: float = RETRY_FOR_DEFAULT_S
     ) -> None:
         self._nodes = Nodes(cluster, timeout, retry_for)
-        self._http = httpx.AsyncClient(verify=cluster.tls or True, limits=POOL_LIMITS, trust_env=False)
-        self._turns = asyncio.Semaphore(REQUESTS_MAX)
+        self._pool = AsyncPool(cluster.tls)
+        self._turns = {queue: asyncio.Semaphore(REQUESTS_MAX) for queue in Queue}
 
     def keyspace(
         self, name: str, codec: Codec[T], *, resolve: Resolver[T] | None = None, consistency: Level = None
@@ -56,7 +68,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         self._nodes.is_closed = True
-        await self._http.aclose()
+        await self._pool.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -87,15 +99,17 @@ class AsyncClient:
                 result = None
                 try:
                     match effect:
-                        case AwaitTurn():
-                            await turn.enter_async_context(self._turns)
+                        case AwaitTurn(queue):
+                            await turn.enter_async_context(self._turns[queue])
                         case Send(request, is_stream):
                             request.extensions["trace"] = effect.trace_async
                             await responses.aclose()
-                            result = response = await self._http.send(request, stream=True)
+                            http = await responses.enter_async_context(self._pool.borrow())
+                            result = response = await http.send(request, stream=True)
                             responses.push_async_callback(response.aclose)
                             if not (is_stream and response.is_success):
                                 await response.aread()
+                                await responses.aclose()
                             chunks = response.aiter_bytes()
                         case Receive():
                             result = await anext(chunks, b"")
@@ -105,5 +119,6 @@ class AsyncClient:
                             yield item
                 except IO_ERRORS as error:
                     result = error
+                    await responses.aclose()
                 if isinstance(effect, Send):
                     await turn.aclose()

@@ -9,7 +9,20 @@ from typing import Generic, ParamSpec, Self
 
 import httpx
 
-from .effects import IO_ERRORS, AwaitTurn, Emit, Pause, R, Receive, Send, Steps, Stream, advance, emit_result
+from .effects import (
+    IO_ERRORS,
+    AwaitTurn,
+    Emit,
+    Pause,
+    Queue,
+    R,
+    Receive,
+    Send,
+    Steps,
+    Stream,
+    advance,
+    emit_result,
+)
 from .operations import Level, Operations
 from .profiles import Cluster
 from .retries import POOL_LIMITS, REQUESTS_MAX, RETRY_FOR_DEFAULT_S, Nodes
@@ -47,7 +60,7 @@ class Client:
     ) -> None:
         self._nodes = Nodes(cluster, timeout, retry_for)
         self._http = httpx.Client(verify=cluster.tls or True, limits=POOL_LIMITS, trust_env=False)
-        self._turns = threading.Semaphore(REQUESTS_MAX)
+        self._turns = {queue: threading.Semaphore(REQUESTS_MAX) for queue in Queue}
 
     def keyspace(
         self, name: str, codec: Codec[T], *, resolve: Resolver[T] | None = None, consistency: Level = None
@@ -88,8 +101,8 @@ class Client:
                 result = None
                 try:
                     match effect:
-                        case AwaitTurn():
-                            turn.enter_context(self._turns)
+                        case AwaitTurn(queue):
+                            turn.enter_context(self._turns[queue])
                         case Send(request, is_stream):
                             request.extensions["trace"] = effect.trace
                             responses.close()

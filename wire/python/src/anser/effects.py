@@ -3,6 +3,7 @@
 import time
 from collections.abc import AsyncIterator, Generator, Iterator
 from dataclasses import dataclass
+from enum import Enum, auto
 from typing import Any, Generic, TypeVar
 
 import httpx
@@ -66,9 +67,21 @@ class Send:
         self.trace(event, details)
 
 
+class Queue(Enum):
+    """The kinds of request that take turns among themselves."""
+
+    ORDINARY = auto()
+    # A key soon forgets a result, so a repeat must not wait behind a burst.
+    REPEATS = auto()
+    # Such a request can take minutes.
+    HANDOVERS = auto()
+
+
 @dataclass(frozen=True)
 class AwaitTurn:
     """Waits until the client has room for one more request. The turn ends with the next `Send`."""
+
+    queue: Queue
 
 
 @dataclass(frozen=True)

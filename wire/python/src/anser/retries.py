@@ -15,7 +15,7 @@ from urllib.parse import urlencode
 
 import httpx
 
-from .effects import AwaitTurn, FirstAttempt, Pause, Send, SlicedBody, Steps
+from .effects import AwaitTurn, FirstAttempt, Pause, Queue, Send, SlicedBody, Steps
 from .errors import (
     TYPE_PREFIX,
     AnserError,
@@ -32,9 +32,11 @@ TIMEOUT_DEFAULT_S = 2.0
 RETRY_FOR_DEFAULT_S = 15.0
 # The wait for a reply that may hold the only copy of a value, unless the application has set a timeout.
 HANDOVER_WAIT_S = 300.0
-# Further requests wait for their turn. Each needs a connection, and hundreds of handshakes at once would
-# all time out.
+# Further requests of a `Queue` wait for their turn. Each needs a connection, and hundreds of handshakes at
+# once would all time out.
 REQUESTS_MAX = 64
+# A waiting request fails unsent once all nodes have failed other requests for this long, and for `retry_for`.
+QUEUE_OUTAGE_MIN_S = 15.0
 CONNECT_WITHIN_S = 2.0
 # A node that has not replied this long after its own time limit counts as stalled.
 REPLY_MARGIN_S = 2.0
@@ -47,7 +49,7 @@ CLOCK_CORRECTIONS_MAX = 3
 PAUSE_FIRST_S = 0.02
 PAUSE_DOUBLINGS_MAX = 6
 # Each watch holds a connection. Idle ones expire long before the node closes them.
-POOL_LIMITS = httpx.Limits(max_connections=1024, max_keepalive_connections=REQUESTS_MAX, keepalive_expiry=5)
+POOL_LIMITS = httpx.Limits(max_connections=1024, max_keepalive_connections=None, keepalive_expiry=5)
 NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 
@@ -92,6 +94,8 @@ class Nodes:
         self._has_own_timeout = timeout_s is not None
         self._retry_for_s = retry_for_s
         self._clock_offset_ms = 0
+        # When an attempt has last had a final answer.
+        self._served_at = -math.inf
         self.is_closed = False
 
     def avoid(self, url: str) -> None:
@@ -115,9 +119,9 @@ class Nodes:
         excused_waits = 0
         clock_corrections = 0
         while True:
-            # A key soon forgets a result, so a repeat does not wait. Nor does a request that may stay idle.
-            if doubt is None and not call.is_stream:
-                yield AwaitTurn()
+            # A stream may stay idle, so it needs no turn.
+            if not call.is_stream:
+                first_started += yield from self._await_turn(call, doubt)
             started = time.monotonic()
             if self.is_closed:
                 raise doubt or Failed("the client is closed")
@@ -126,6 +130,8 @@ class Nodes:
                 first_attempt = FirstAttempt(self._clock_offset_ms)
             outcome = yield self._attempt(url, call, headers, first_attempt)
             error = _error_of(outcome, url, call)
+            if not isinstance(error, Unavailable | UnknownOutcome):
+                self._served_at = time.monotonic()
             if error is None:
                 return Reply(outcome, url, doubt)
             if isinstance(error, ConditionFailed) or error.is_forgotten:
@@ -154,6 +160,23 @@ class Nodes:
                 yield backoff(failures // len(self._failed_at))
                 untried = list(self._failed_at)
 
+    def _await_turn(self, call: Call, doubt: UnknownOutcome | None) -> Steps[float]:
+        """Returns the part of the wait in which other requests were served. It does not count as retrying."""
+        queued_at = time.monotonic()
+        if self._is_patient(call):
+            yield AwaitTurn(Queue.HANDOVERS)
+        else:
+            yield AwaitTurn(Queue.ORDINARY if doubt is None else Queue.REPEATS)
+        outage_start = max(queued_at, self._served_at)
+        outage_s = time.monotonic() - outage_start
+        have_all_failed = min(self._failed_at.values()) > outage_start
+        if have_all_failed and outage_s >= max(self._retry_for_s, QUEUE_OUTAGE_MIN_S):
+            raise doubt or Unavailable(f"no node has served the earlier requests for {outage_s:.0f} s")
+        return outage_start - queued_at
+
+    def _is_patient(self, call: Call) -> bool:
+        return call.hands_over_data and not self._has_own_timeout
+
     def _recent_failure(self, url: str) -> float:
         """When a node has last failed, or -inf if that is long ago."""
         failed_at = self._failed_at[url]
@@ -163,7 +186,7 @@ class Nodes:
         timeout_s = max(self._timeout_s, call.timeout_min_s) + len(call.body) * UPLOAD_S_PER_BYTE
         parameters = {name: value for name, value in call.parameters.items() if value is not None}
         limits = httpx.Timeout(timeout_s + call.extra_s + REPLY_MARGIN_S, connect=CONNECT_WITHIN_S)
-        if call.hands_over_data and not self._has_own_timeout:
+        if self._is_patient(call):
             # Without `timeout`, the node asks for the outcome for as long as the connection is open.
             limits.read = HANDOVER_WAIT_S
         else:
