@@ -16,6 +16,8 @@ const MISMATCH = { status: 412, type: "urn:anser:problem:condition-failed" };
 const DENIED = { status: 403, type: "urn:anser:problem:not-allowed" };
 const NODE_TIME_MS = 1_000_000_000_000;
 const WRONG_TIME = { status: 503, type: "urn:anser:problem:bad-clock", arrived_at_ms: NODE_TIME_MS };
+/** As a status: the server closes the connection. */
+const NO_ANSWER = 0;
 const DONE = { status: 200 };
 
 let skippedMs = 0;
@@ -53,6 +55,7 @@ class Fixture {
       const attempt = query.get("attempt");
       if (attempt) this.attempts.push([attempt, Number(request.headers["anser-first-sent-at-ms"])]);
       skippedMs += takesMs;
+      if (status === NO_ANSWER) return void response.destroy();
       const isBusy = busyKey !== undefined && request.url?.includes(busyKey);
       if (isBusy) busyKey = undefined;
       const content = isBusy ? BUSY : body;
@@ -171,10 +174,13 @@ check("a request at the end of a long burst is retried", async (fixture) => {
   assert.equal(fixture.asked.length, 1001);
 });
 
-check("waiting requests fail unsent in a long outage", async (fixture) => {
-  const bank = fixture.connect(await fixture.serve(503, BUSY, 200));
-  await Promise.all(Array.from({ length: 1000 }, () => assert.rejects(bank.put("a", 1), anser.Unavailable)));
-  assert.ok(fixture.asked.length < 300, `${fixture.asked.length}`);
+check("waiting requests fail unsent only if the nodes are silent", async (fixture) => {
+  for (const status of [NO_ANSWER, 503]) {
+    fixture.asked = [];
+    const bank = fixture.connect(await fixture.serve(status, BUSY, 200));
+    await Promise.all(Array.from({ length: 500 }, () => assert.rejects(bank.get("a"), anser.Unavailable)));
+    assert.equal(fixture.asked.length < 300, status === NO_ANSWER, `${fixture.asked.length}`);
+  }
 });
 
 check("batches that wait for a value leave the turns to other requests", async (fixture) => {

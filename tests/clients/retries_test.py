@@ -24,6 +24,8 @@ MISMATCH = {"status": 412, "type": "urn:anser:problem:condition-failed"}
 DENIED = {"status": 403, "type": "urn:anser:problem:not-allowed"}
 NODE_TIME_MS = 1_000_000_000_000
 WRONG_TIME = {"status": 503, "type": "urn:anser:problem:bad-clock", "arrived_at_ms": NODE_TIME_MS}
+# As a status: the server closes the connection.
+NO_ANSWER = 0
 DONE = {"status": 200}
 
 
@@ -55,6 +57,8 @@ class Retries(unittest.TestCase):
                 if "attempt" in query:
                     test.attempts.append((query["attempt"][0], int(self.headers["Anser-First-Sent-At-Ms"])))
                 test.skipped_s += takes_s
+                if status == NO_ANSWER:
+                    return
                 is_busy = len(test.requests) - 1 == busy_at
                 self.send_response_only(503 if is_busy else status)
                 self.end_headers()
@@ -147,11 +151,15 @@ class Retries(unittest.TestCase):
         url = self.serve(200, {}, takes_s=5, busy_at=19)
         self.assertEqual(self.burst(url, 20), [anser.Written] * 20)
 
-    def test_waiting_requests_fail_unsent_in_a_long_outage(self) -> None:
-        self.assertEqual(self.burst(self.serve(503, BUSY, takes_s=4), 100), [anser.Unavailable] * 100)
-        self.assertLess(len(self.requests), 10)
+    def test_waiting_requests_fail_unsent_only_if_the_nodes_are_silent(self) -> None:
+        results = self.burst(self.serve(NO_ANSWER, "", takes_s=4), 100)
+        self.assertEqual(results[10:], [anser.Unavailable] * 90)
+        self.assertLess(len(self.requests), 15)
+        self.requests.clear()
+        self.burst(self.serve(503, BUSY, takes_s=4), 20)
+        self.assertGreaterEqual(len(self.requests), 20)
 
-    def test_cancelled_requests_leave_no_connection_behind(self) -> None:
+    def test_cancelled_requests_and_a_burst_leave_no_connection_behind(self) -> None:
         connections = set()
 
         async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -172,6 +180,8 @@ class Retries(unittest.TestCase):
                             await asyncio.sleep(0)
                         task.cancel()
                         await asyncio.gather(task, return_exceptions=True)
+                    await asyncio.gather(*(bank.get("a") for _ in range(10)))
+                    self.skipped_s += 10
                     self.assertEqual(await bank.get("a"), 7)
                     gc.collect()
                     await asyncio.sleep(0.2)

@@ -42,7 +42,7 @@ import { Turns } from "./turns.js";
  * @property {AbortSignal} [signal]
  */
 
-/** @typedef {{url: URL, failedAt: number}} Node */
+/** @typedef {{url: URL, failedAt: number, silentAt: number}} Node `silentAt` is its latest missing answer. */
 
 const TIMEOUT_DEFAULT_MS = 2000;
 /** The wait for a reply that may hold the only copy of a value, unless the application has set a timeout. */
@@ -52,7 +52,7 @@ const HANDOVER_WAIT_MS = 300_000;
  * would all time out.
  */
 const REQUESTS_MAX = 64;
-/** A waiting request fails unsent once all nodes have failed other requests for this long, and for `retryForMs`. */
+/** A waiting request fails unsent once no node has answered other requests for this long, and for `retryForMs`. */
 const QUEUE_OUTAGE_MIN_MS = 15_000;
 const CONNECT_WITHIN_MS = 2000;
 /** A node that has not replied this long after its own time limit counts as stalled. */
@@ -90,7 +90,7 @@ export class Nodes {
     if (!Array.isArray(urls) || urls.length === 0 || !urls.every((url) => /^https?:\/\//.test(url))) {
       throw new TypeError('expected a list of URLs, such as ["http://127.0.0.1:7401"]');
     }
-    this.#nodes = urls.map((url) => ({ url: new URL(url), failedAt: -Infinity }));
+    this.#nodes = urls.map((url) => ({ url: new URL(url), failedAt: -Infinity, silentAt: -Infinity }));
     this.#transport = new Transport(tls);
     this.#authorization = login &&
       `Basic ${Buffer.from(`${login.name}:${login.password}`).toString("base64")}`;
@@ -144,13 +144,14 @@ export class Nodes {
       const started = performance.now();
       const node = this.#preferred(untried);
       if (call.isRepeatable && !doubt) firstAttempt = new FirstAttempt(this.#clockOffsetMs);
-      const outcome = await this.#attempt(node.url, { ...call, headers }, firstAttempt).finally(turn?.end);
-      const isTemporary = outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
-      if (!isTemporary) this.#servedAt = performance.now();
+      const outcome = await this.#attempt(node, { ...call, headers }, firstAttempt).then((outcome) => {
+        if (!isTemporary(outcome)) this.#servedAt = performance.now();
+        return outcome;
+      }).finally(turn?.end);
       if (!(outcome instanceof AnserError)) return { ...outcome, node, doubt };
       call.signal?.throwIfAborted();
       if (outcome instanceof ConditionFailed || outcome.isForgotten) throw outcome;
-      if (!isTemporary) throw doubt ?? outcome;
+      if (!isTemporary(outcome)) throw doubt ?? outcome;
       if (firstAttempt && outcome.arrivedAtMs !== undefined) {
         this.#clockOffsetMs = outcome.arrivedAtMs - firstAttempt.leftAtMs;
         clockCorrections++;
@@ -187,8 +188,9 @@ export class Nodes {
     const end = await (this.#isPatient(call) ? this.#handoverTurns : briefTurns).take(call.signal);
     const outageStart = Math.max(queuedAt, this.#servedAt);
     const outageMs = performance.now() - outageStart;
-    const haveAllFailed = this.#nodes.every((node) => node.failedAt > outageStart);
-    if (haveAllFailed && outageMs >= Math.max(this.#limits.retryForMs, QUEUE_OUTAGE_MIN_MS)) {
+    // A refusal does not count, since it may concern only some keys.
+    const areAllSilent = this.#nodes.every((node) => node.silentAt > outageStart);
+    if (areAllSilent && outageMs >= Math.max(this.#limits.retryForMs, QUEUE_OUTAGE_MIN_MS)) {
       end();
       const seconds = Math.round(outageMs / 1000);
       throw doubt ?? new Unavailable(`no node has served the earlier requests for ${seconds} s`);
@@ -213,11 +215,12 @@ export class Nodes {
   }
 
   /**
-   * @param {URL} url
+   * @param {Node} node
    * @param {Call & {headers: Record<string, string>}} call
    * @param {FirstAttempt | undefined} firstAttempt
    */
-  async #attempt(url, call, firstAttempt) {
+  async #attempt(node, call, firstAttempt) {
+    const { url } = node;
     if (this.#transport.isClosed) return new Failed("the client is closed");
     const { method, headers, body, signal, isWrite = false, extraMs = 0, timeoutMinMs = 0 } = call;
     const timeoutMs = Math.max(this.#limits.timeoutMs ?? TIMEOUT_DEFAULT_MS, timeoutMinMs) +
@@ -244,6 +247,7 @@ export class Nodes {
       const error = fromProblem(problem, isWrite);
       return error.type === "key-not-found" ? reply : error;
     } catch (error) {
+      if (!signal?.aborted) node.silentAt = performance.now();
       const message = `${url.origin}: ${error}`;
       if (isWrite && !(error instanceof NotSent)) {
         return new UnknownOutcome(`${message}; the write may have been applied`);
@@ -251,6 +255,11 @@ export class Nodes {
       return new Unavailable(`${message}; check the node, its \`[listen] api\` and the certificates`);
     }
   }
+}
+
+/** @param {unknown} outcome */
+function isTemporary(outcome) {
+  return outcome instanceof Unavailable || outcome instanceof UnknownOutcome;
 }
 
 /**

@@ -5,34 +5,36 @@ cancelled at the wrong moment, and its cost per request grows with the number of
 """
 
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+import time
+from collections import deque
+from contextlib import AsyncExitStack
 
 import httpx
 
-from .retries import POOL_LIMITS, REQUESTS_MAX
+from .retries import KEEP_ALIVE_S, POOL_LIMITS, REQUESTS_MAX
 
 
 class AsyncPool:
     def __init__(self, tls: ssl.SSLContext | None) -> None:
         self._tls = tls or httpx.create_ssl_context(trust_env=False)
         self._open: set[httpx.AsyncClient] = set()
-        self._idle: list[httpx.AsyncClient] = []
+        # With the times at which they expire, in that order.
+        self._idle: deque[tuple[httpx.AsyncClient, float]] = deque()
 
-    @asynccontextmanager
-    async def borrow(self) -> AsyncIterator[httpx.AsyncClient]:
-        """An exception or a cancellation closes the client's connections."""
-        http = self._idle.pop() if self._idle else self._add()
-        is_reusable = False
-        try:
-            yield http
-            is_reusable = not http.is_closed and len(self._idle) < REQUESTS_MAX
-        finally:
-            if is_reusable:
-                self._idle.append(http)
+    def borrow(self, until: AsyncExitStack) -> httpx.AsyncClient:
+        """If `until` ends with an exception or a cancellation, the client's connections are closed."""
+        http = self._idle.pop()[0] if self._idle else self._add()
+
+        async def give_back(error_type: type[BaseException] | None, *_: object) -> None:
+            if error_type is None and not http.is_closed and len(self._idle) < REQUESTS_MAX:
+                self._idle.append((http, time.monotonic() + KEEP_ALIVE_S))
             else:
-                self._open.discard(http)
-                await http.aclose()
+                await self._remove(http)
+            while self._idle and self._idle[0][1] < time.monotonic():
+                await self._remove(self._idle.popleft()[0])
+
+        until.push_async_exit(give_back)
+        return http
 
     async def close(self) -> None:
         self._idle.clear()
@@ -43,3 +45,7 @@ class AsyncPool:
         http = httpx.AsyncClient(verify=self._tls, limits=POOL_LIMITS, trust_env=False)
         self._open.add(http)
         return http
+
+    async def _remove(self, http: httpx.AsyncClient) -> None:
+        self._open.discard(http)
+        await http.aclose()

@@ -104,7 +104,7 @@ class AsyncClient:
                         case Send(request, is_stream):
                             request.extensions["trace"] = effect.trace_async
                             await responses.aclose()
-                            http = await responses.enter_async_context(self._pool.borrow())
+                            http = self._pool.borrow(until=responses)
                             result = response = await http.send(request, stream=True)
                             responses.push_async_callback(response.aclose)
                             if not (is_stream and response.is_success):

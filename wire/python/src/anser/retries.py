@@ -35,7 +35,7 @@ HANDOVER_WAIT_S = 300.0
 # Further requests of a `Queue` wait for their turn. Each needs a connection, and hundreds of handshakes at
 # once would all time out.
 REQUESTS_MAX = 64
-# A waiting request fails unsent once all nodes have failed other requests for this long, and for `retry_for`.
+# A waiting request fails unsent once no node has answered other requests for this long, and for `retry_for`.
 QUEUE_OUTAGE_MIN_S = 15.0
 CONNECT_WITHIN_S = 2.0
 # A node that has not replied this long after its own time limit counts as stalled.
@@ -48,8 +48,12 @@ EXCUSED_WAITS_MAX = 3
 CLOCK_CORRECTIONS_MAX = 3
 PAUSE_FIRST_S = 0.02
 PAUSE_DOUBLINGS_MAX = 6
-# Each watch holds a connection. Idle ones expire long before the node closes them.
-POOL_LIMITS = httpx.Limits(max_connections=1024, max_keepalive_connections=None, keepalive_expiry=5)
+# Idle connections expire long before the node closes them.
+KEEP_ALIVE_S = 5.0
+# Each watch holds a connection.
+POOL_LIMITS = httpx.Limits(
+    max_connections=1024, max_keepalive_connections=None, keepalive_expiry=KEEP_ALIVE_S
+)
 NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 
@@ -89,6 +93,8 @@ class Nodes:
 
     def __init__(self, cluster: Cluster, timeout_s: float | None, retry_for_s: float) -> None:
         self._failed_at = {url.rstrip("/").removesuffix("/v1"): -math.inf for url in cluster.urls}
+        # When each node has last left a request without an answer.
+        self._silent_at = dict(self._failed_at)
         self._headers = cluster.headers()
         self._timeout_s = TIMEOUT_DEFAULT_S if timeout_s is None else timeout_s
         self._has_own_timeout = timeout_s is not None
@@ -130,7 +136,9 @@ class Nodes:
                 first_attempt = FirstAttempt(self._clock_offset_ms)
             outcome = yield self._attempt(url, call, headers, first_attempt)
             error = _error_of(outcome, url, call)
-            if not isinstance(error, Unavailable | UnknownOutcome):
+            if isinstance(outcome, Exception):
+                self._silent_at[url] = time.monotonic()
+            elif not isinstance(error, Unavailable | UnknownOutcome):
                 self._served_at = time.monotonic()
             if error is None:
                 return Reply(outcome, url, doubt)
@@ -169,8 +177,9 @@ class Nodes:
             yield AwaitTurn(Queue.ORDINARY if doubt is None else Queue.REPEATS)
         outage_start = max(queued_at, self._served_at)
         outage_s = time.monotonic() - outage_start
-        have_all_failed = min(self._failed_at.values()) > outage_start
-        if have_all_failed and outage_s >= max(self._retry_for_s, QUEUE_OUTAGE_MIN_S):
+        # A refusal does not count, since it may concern only some keys.
+        are_all_silent = min(self._silent_at.values()) > outage_start
+        if are_all_silent and outage_s >= max(self._retry_for_s, QUEUE_OUTAGE_MIN_S):
             raise doubt or Unavailable(f"no node has served the earlier requests for {outage_s:.0f} s")
         return outage_start - queued_at
 
