@@ -12,7 +12,7 @@ LANGUAGE_CHECKS = frozenset(
 )
 # The scripts that run the binary.
 SCRIPT_CHECKS = frozenset({"torture", "redis", "manual", "clients"})
-CHECKS = LANGUAGE_CHECKS | SCRIPT_CHECKS | {"format", "clippy", "rustdoc", "tests"}
+CHECKS = LANGUAGE_CHECKS | SCRIPT_CHECKS | {"format", "dependencies", "clippy", "rustdoc", "tests"}
 
 # Cargo itself skips the unaffected crates in the lints and in rustdoc.
 RUST_CHECKS = frozenset({"format", "clippy", "rustdoc", "tests", "mutations"})
@@ -20,7 +20,7 @@ TIDY_TESTS = "anser/tidy"
 RELEASE_TESTS = "anser/releases"
 
 JOBS = {
-    "languages": LANGUAGE_CHECKS | {"format"},
+    "languages": LANGUAGE_CHECKS | {"format", "dependencies"},
     "lints": frozenset({"clippy", "rustdoc"}),
     "tests": frozenset({"tests"}),
     "cluster": frozenset({"tests"}),
