@@ -9,7 +9,7 @@ A page's `console` blocks run in one shell. Each command must print the lines be
 
 A Python or JavaScript block with `prints:` comments is linted, type-checked and run.
 
-It needs the requirements.txt of tests/redis and tests/http, curl, jq, redis-cli and Deno.
+It needs the requirements.txt of tests/redis and tests/http, the Python client, curl, jq, redis-cli and Deno.
 """
 
 import os
