@@ -11,6 +11,7 @@ OUTAGES_S = [8, 20, 8, 20, 20, 60]
 TASKS_BETWEEN_OUTAGES = 100
 # It outlasts the wait of a worker's commands.
 IDLE_OUTAGE_S = 170
+REDELIVERY_S_MAX = 300
 
 app = Celery("app_celery_outages_sentinel", broker=URL)
 app.conf.broker_transport_options = {
@@ -39,8 +40,8 @@ def check():
             harness.wait_for("the worker is busy", lambda count=count: len(harness.completed()) >= count)
             harness.pause([1, 2], seconds)
             assert worker.poll() is None, "the worker has exited"
-        harness.wait_for("all tasks have run", lambda: set(TASKS) <= set(harness.completed()), within_s=300)
+        harness.wait_completed(TASKS, within_s=REDELIVERY_S_MAX)
         harness.pause([1, 2], IDLE_OUTAGE_S)
         harness.wait_for("the node serves again", lambda: harness.serves(0))
         work.delay(TASKS.stop)
-        harness.wait_for("a further task has run", lambda: TASKS.stop in harness.completed())
+        harness.wait_completed([TASKS.stop])

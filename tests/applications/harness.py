@@ -58,9 +58,9 @@ def wait_for(what, condition, within_s=WITHIN_S):
         time.sleep(0.1)
 
 
-def wait_completed(jobs):
+def wait_completed(jobs, within_s=WITHIN_S):
     expected = set(map(str, jobs))
-    wait_for(f"{len(expected)} jobs are complete", lambda: expected <= set(completed()))
+    wait_for(f"{len(expected)} jobs are complete", lambda: expected <= set(completed()), within_s)
 
 
 def assert_no_duplicates():
