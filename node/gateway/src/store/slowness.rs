@@ -12,6 +12,7 @@
 use super::delivery::transfer_time;
 use super::{Keyspace, Store, WriteKind};
 use anser_model::Key;
+use anser_model::state::register::CROWDED_SILENCE_MS;
 use anser_model::types::operation::{Command, SortedSetCommand, TransactionCommand};
 use anser_proto::drivers::transaction::Part;
 use std::sync::atomic::Ordering::Relaxed;
@@ -28,6 +29,8 @@ pub(super) const SLOW_ATTEMPT_TIMEOUTS: u32 = 4;
 /// That time doubles with each further such attempt, up to the longest operation of a coordinator. A fixed
 /// time below that of a round would never suffice.
 const SLOW_ATTEMPT_TIME_MAX: Duration = Duration::from_secs(60);
+// A register must not take this node for silent during one attempt, or it would drop the reply of a pop.
+const _: () = assert!(SLOW_ATTEMPT_TIME_MAX.as_millis() < CROWDED_SILENCE_MS as u128);
 /// The least time of a step of a run that holds a lock, while the replicas are slow. A run that fails midway
 /// has wasted its turn, and one that fails to release its keys blocks them for its lease.
 const SLOW_STEP_TIMEOUT: Duration = Duration::from_secs(30);

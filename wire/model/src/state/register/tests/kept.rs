@@ -237,6 +237,18 @@ fn reply_stays_while_its_receiver_asks() {
 }
 
 #[test]
+fn large_reply_outlasts_three_failed_attempts_of_a_minute() {
+    let mut queue = Queue::new(1, KEPT_BYTES_PER_RECEIVER_MAX);
+    let pop = queue.pop(1);
+    queue.run(&pop);
+    for _ in 0..4 * 60 {
+        queue.wait(1_000);
+        queue.read();
+    }
+    assert_eq!(job(&queue.run(&again(&pop))), 0);
+}
+
+#[test]
 fn small_replies_are_not_dropped_as_early_as_crowded_ones() {
     let mut queue = Queue::new(1, 1);
     let pop = queue.pop(1);
