@@ -187,7 +187,9 @@ impl Register {
         proposal.end_replies(proposer, requests);
         // On slow disks, a retry can take longer to reach its proposal than results usually stay (I-402).
         let has_late_writes = proposal.has_pending_upkeep() || requests.iter().any(|request| request.retry);
-        proposal.recent.evict_old(proposer.clock.ms(), has_late_writes);
+        // After an outage, a cleanup or a read may precede the retry of the key's only writer.
+        let adds_no_result = requests.iter().all(|request| request.is_read() || request.is_cleanup());
+        proposal.recent.evict_old(proposer.clock.ms(), has_late_writes || adds_no_result);
         proposal.retire_unused(proposer.clock.ms());
         let writer = proposal.first_writer();
         let mut batch = Batch { proposer, paging, writer, faults: BTreeSet::new(), extra_edits_bytes: 0 };

@@ -21,8 +21,8 @@ use record::records;
 
 /// How long a write's result is kept after the client's first attempt, in milliseconds.
 pub const RECENT_MS: u64 = 10_000;
-/// That time in a batch with a retry, and while a paged collection has a flush or a sweep pending. A write
-/// may have waited until its timeout, which is at most this long.
+/// That time in a batch with a retry or without a write, and while a paged collection has a flush or a sweep
+/// pending. A write may have waited until its timeout, which is at most this long.
 const RECENT_DURING_DELAYS_MS: u64 = 300_000;
 /// Maximum number of results kept for a key.
 pub const RECENT_MAX: usize = 128;
@@ -94,8 +94,8 @@ impl RecentRequests {
     }
 
     /// Evicts the results that are older than [`RECENT_MS`], or than [`RECENT_DURING_DELAYS_MS`].
-    pub(super) fn evict_old(&mut self, now_ms: u64, has_late_writes: bool) {
-        let kept_ms = if has_late_writes { RECENT_DURING_DELAYS_MS } else { RECENT_MS };
+    pub(super) fn evict_old(&mut self, now_ms: u64, allows_for_delays: bool) {
+        let kept_ms = if allows_for_delays { RECENT_DURING_DELAYS_MS } else { RECENT_MS };
         let oldest = Hlc::from_ms(now_ms.saturating_sub(kept_ms));
         self.evict(|record, _| record.issued < oldest);
     }

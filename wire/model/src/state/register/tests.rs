@@ -202,7 +202,7 @@ fn repeat_is_recorded_under_a_timestamp_that_covers_its_first_attempt() {
         assert_eq!(number(&run(&mut register, &proposer(1, NOW_MS), repeat)), 1);
 
         let later = proposer(1, covered.ms() + RECENT_MS + 1);
-        run(&mut register, &later, request(2, Command::Get));
+        run(&mut register, &later, request(2, INCREMENT));
         let first = Request { issued: covered, ..retry(1, INCREMENT) };
         assert_eq!(run(&mut register, &later, first), Verdict::TooOld { after: covered });
     }
@@ -216,6 +216,19 @@ fn retry_that_slow_rounds_have_delayed_gets_its_result() {
     run(&mut register, &proposer, request(1, INCREMENT));
     let later = ProposingReplica { clock: Hlc::from_ms(NOW_MS + 6 * RECENT_MS), ..proposer };
     assert_eq!(number(&run(&mut register, &later, retry(1, INCREMENT))), 1);
+}
+
+/// I-402: so does a batch that records no result.
+#[test]
+fn read_or_cleanup_after_an_outage_leaves_the_result_for_a_retry() {
+    for other in [request(2, Command::Get), Request::confirming(Vec::new())] {
+        let mut register = Register::default();
+        let proposer = proposer(1, NOW_MS);
+        run(&mut register, &proposer, request(1, INCREMENT));
+        let later = ProposingReplica { clock: Hlc::from_ms(NOW_MS + 6 * RECENT_MS), ..proposer };
+        run(&mut register, &later, other);
+        assert_eq!(number(&run(&mut register, &later, retry(1, INCREMENT))), 1);
+    }
 }
 
 #[test]
