@@ -124,16 +124,15 @@ async fn take(
     match time_limit(sources.blocking) {
         Some(limit) => {
             session.record_blocking_pop();
-            let is_move = matches!(sources.kind, PopKind::Move);
             let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
-                let _attempt = (!is_move).then(|| session.begin_pop_attempt());
-                attempt(key, timing).await
+                let _attempt = session.begin_pop_attempt();
+                let taken = attempt(key, timing).await?;
+                if taken.as_ref().is_some_and(|frame| !frame.is_error()) {
+                    session.record_popped_job();
+                }
+                Ok(taken)
             };
-            let taken = note_outage(session, take_within(session, sources, limit, arrival, attempt)).await?;
-            if taken.as_ref().is_some_and(|frame| !frame.is_error()) {
-                session.record_popped_job();
-            }
-            Ok(taken)
+            note_outage(session, take_within(session, sources, limit, arrival, attempt)).await
         }
         None => take_now(session, sources.keys, arrival, attempt).await,
     }

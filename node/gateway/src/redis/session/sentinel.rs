@@ -134,9 +134,14 @@ impl Session {
     /// Whether the connection must close, so that its client asks for another master. If the majority is
     /// away, there is none, and a client that holds a job would drop it.
     pub(crate) fn must_move(&self, is_blocking: bool) -> bool {
-        self.service.sentinel.is_failing.load(SeqCst)
-            && self.origin.get().must_move(is_blocking || self.client.is_subscribed())
-            && (is_blocking || !(self.may_hold_job() || self.stays_for_job()))
+        if !self.service.sentinel.is_failing.load(SeqCst) {
+            return false;
+        }
+        // A worker sends its next command as soon as it has its job. RQ abandons the job if that command meets
+        // a closing connection.
+        let is_idle_wait = is_blocking && !self.may_have_taken_job();
+        self.origin.get().must_move(is_idle_wait || self.client.is_subscribed())
+            && (is_idle_wait || !(self.may_hold_job() || self.stays_for_job()))
     }
 
     /// Whether the connection stays at a failing node for the sake of a job on its host. Celery gives up its pop

@@ -25,9 +25,6 @@ use tokio::time::Instant;
 const HOSTS_MAX: usize = 16_384;
 /// Failures of a connection belong to one outage if they are less than this apart.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
-/// How long a host still holds a job after the connection that has popped it has closed. A failing node closes
-/// that connection itself, and may count as failing for some seconds after the pop has succeeded.
-const HOLD_AFTER_CLOSE: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -52,8 +49,6 @@ struct HostState {
     /// The number of those jobs that it *holds*: no [`JobRecord`] has arrived for them. RQ holds a job while it
     /// runs. Celery holds one until it has read the reply to its pop, which may have to outwait an outage.
     held_jobs: usize,
-    /// The end of the latest [`HOLD_AFTER_CLOSE`].
-    held_until: Instant,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
@@ -65,13 +60,12 @@ impl HostState {
             pop_attempts: 0,
             connections_with_job: 0,
             held_jobs: 0,
-            held_until: Instant::now(),
             remembered_until: Instant::now(),
         }
     }
 
     fn holds_job(&self) -> bool {
-        self.held_jobs > 0 || Instant::now() < self.held_until
+        self.held_jobs > 0
     }
 
     /// A worker that pops again, or leaves, no longer holds its previous job.
@@ -81,15 +75,16 @@ impl HostState {
     }
 }
 
-/// An attempt of a blocking pop that has no outcome yet. It may have taken a job.
+/// An attempt of a blocking pop or move that has no outcome yet. It may have taken a job.
 pub(crate) struct PopAttempt<'a> {
-    hosts: &'a WorkerHosts,
+    session: &'a Session,
     host: WorkerHost,
 }
 
 impl Drop for PopAttempt<'_> {
     fn drop(&mut self) {
-        if let Some(state) = lock(&self.hosts.states).get_mut(&self.host) {
+        self.session.worker.is_popping.set(false);
+        if let Some(state) = lock(&self.session.service.workers.states).get_mut(&self.host) {
             state.pop_attempts -= 1;
         }
     }
@@ -108,6 +103,8 @@ struct BlockedConnection {
 pub(super) struct SessionWorker {
     /// Set once it has blocked for a job.
     blocked: RefCell<Option<BlockedConnection>>,
+    /// Set while a [`PopAttempt`] exists.
+    is_popping: Cell<bool>,
     /// The first failure of its current pipeline in the current outage.
     first_failure: Cell<Option<Instant>>,
     last_failure: Cell<Option<Instant>>,
@@ -178,9 +175,6 @@ impl BlockedConnection {
 impl Drop for BlockedConnection {
     fn drop(&mut self) {
         self.hosts.update(self.host, |state| {
-            if self.has_job && state.held_jobs > 0 {
-                state.held_until = Instant::now() + HOLD_AFTER_CLOSE;
-            }
             state.connections -= 1;
             state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
         });
@@ -207,12 +201,17 @@ impl Session {
         }
     }
 
-    /// Records an attempt of a blocking pop, until the result is dropped.
+    /// Records an attempt of a blocking pop or move, until the result is dropped.
     pub(crate) fn begin_pop_attempt(&self) -> Option<PopAttempt<'_>> {
         let host = self.worker.blocked.borrow().as_ref()?.host;
-        let hosts = &*self.service.workers;
-        lock(&hosts.states).get_mut(&host)?.pop_attempts += 1;
-        Some(PopAttempt { hosts, host })
+        lock(&self.service.workers.states).get_mut(&host)?.pop_attempts += 1;
+        self.worker.is_popping.set(true);
+        Some(PopAttempt { session: self, host })
+    }
+
+    /// Whether the connection's blocking pop or move has taken a job, or may just be taking one.
+    pub(super) fn may_have_taken_job(&self) -> bool {
+        self.worker.is_popping.get() || self.has_taken_job()
     }
 
     /// Whether a worker on the client's host holds a job, or may just be taking one.

@@ -139,19 +139,21 @@ fn idle_timeout_closes_a_connection_an_hour_after_its_pop() {
 }
 
 #[test]
-fn host_holds_the_job_of_a_pop_whose_connection_the_failing_node_has_closed() {
-    run(async |popper, other, outage| {
-        refer(outage);
-        start_idle_worker(popper, other).await;
-        outage.begin(Onset::LostReply, 40);
-        send(popper, "BRPOP jobs 1\r\n").await;
-        sleep(Duration::from_secs(5)).await;
-        outage.service.upgrade().unwrap().sentinel.fail();
-        assert_eq!(remaining_output(popper).await, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
-        other.fake.is_serving.set(false);
-        sleep(Duration::from_secs(5)).await;
-        assert!(!other.run("SENTINEL MASTERS").await.is_error());
-    });
+fn failing_node_keeps_a_connection_open_whose_pop_in_doubt_returns_a_job() {
+    for pop in ["BRPOP jobs 1\r\n", "BLMOVE jobs started LEFT RIGHT 1\r\n"] {
+        run(async |popper, other, outage| {
+            refer(outage);
+            start_idle_worker(popper, other).await;
+            outage.begin(Onset::LostReply, 40);
+            send(popper, pop).await;
+            sleep(Duration::from_secs(5)).await;
+            let service = outage.service.upgrade().unwrap();
+            service.sentinel.fail();
+            service.clients.wake_all();
+            assert!(!popper.read().await.is_error(), "{pop}");
+            assert_eq!(popper.run("LLEN jobs").await, Frame::Integer(0), "{pop}");
+        });
+    }
 }
 
 #[test]
@@ -238,7 +240,7 @@ fn failing_node_names_itself_to_celery_until_its_job_is_recorded_or_given_up() {
                 "next pop" => drop(popper.run("BRPOP empty 1").await),
                 _ => popper.stream.shutdown().await.unwrap(),
             }
-            sleep(Duration::from_secs(if ending == "departure" { 12 } else { 1 })).await;
+            sleep(Duration::from_secs(1)).await;
             other.fake.is_serving.set(false);
             assert!(other.run("SENTINEL MASTERS").await.is_error(), "{ending}");
         });
