@@ -125,7 +125,6 @@ async fn take(
         Some(limit) => {
             session.record_blocking_pop();
             let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
-                let _attempt = session.begin_pop_attempt();
                 let taken = attempt(key, timing).await?;
                 if taken.as_ref().is_some_and(|frame| !frame.is_error()) {
                     session.record_popped_job();
@@ -282,10 +281,12 @@ pub(super) async fn outwait<T>(
     let mut lock_wait = LongLockWait::new(session);
     loop {
         let persistence = Persistence { abandoned: Some(&session.ending), ..Persistence::until(until) };
+        let pop_attempt = session.begin_pop_attempt();
         let error = match attempt(key, AttemptTiming { start_by, persistence }).await {
             Err(error) if error.is_temporary() => error,
             result => return result,
         };
+        drop(pop_attempt);
         let pause = Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, failures));
         failures += 1;
         if let Some(restart_by) = Box::pin(session.restart_after_stall()).await {
