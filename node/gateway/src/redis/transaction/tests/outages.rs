@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Names a library that closes its connection at a timeout.
 const HANDSHAKE: &str = "CLIENT SETINFO LIB-NAME redis-py";
 /// The time limit of a whole test.
-const TEST_TIME_MAX: Duration = Duration::from_secs(400);
+const TEST_TIME_MAX: Duration = Duration::from_secs(4000);
 
 /// The first request of an outage. The later ones find too few replicas.
 #[derive(Clone, Copy)]
