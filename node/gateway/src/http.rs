@@ -6,8 +6,8 @@
 //! | `stale_input` | the refusal of requests that waited through a stall |
 //! | `browsers`, `hosts` | the defence against foreign web pages |
 //! | `routes`, `openapi` | the routes and their description |
-//! | `call`, `query`, `buffers` | a request's login, parameters and memory |
-//! | `etags`, `expiry` | its conditions, and the expiry of its value |
+//! | `call`, `query`, `headers`, `buffers` | a request's login, parameters, headers and memory |
+//! | `attempts`, `etags`, `expiry` | its repeats, its conditions, and the expiry of its value |
 //! | `keys`, `batch`, `pages`, `watches`, `feed` | the handlers |
 //! | [`documents`], `problem` | the JSON of results and errors |
 //! | `json_text`, `json_writer` | its encoding in steps, and its charge |
@@ -25,6 +25,7 @@ mod etags;
 mod expiry;
 mod feed;
 mod handover;
+mod headers;
 mod hosts;
 mod json_text;
 mod json_writer;

@@ -1,9 +1,10 @@
 //! The parameter and the header with which a client marks the attempts of one write.
 //!
 //! The mark is a parameter, since a node before 0.7.0 refuses an unknown one. It would ignore a header, and
-//! could then apply the write twice. The time is a header, which a client can add once its connection is open.
+//! could then apply the write twice. The time is a header, which a client can add once its connection is
+//! open.
 
-use super::call::{IDEMPOTENCY_KEY, single_header};
+use super::headers::{IDEMPOTENCY_KEY, single_header};
 use super::problem::Problem;
 use super::query::Query;
 use crate::store::{DatedAttempt, Keyspace};

@@ -7,6 +7,7 @@
 use super::attempts::attempt_of;
 use super::buffers::Buffers;
 use super::config::ApiConfig;
+use super::headers::single_header;
 use super::meter::ApiMeter;
 use super::problem::Problem;
 use super::query::{Query, decode};
@@ -19,14 +20,12 @@ use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::drivers::retry::TIMEOUT_MAX;
 use axum::body::Body;
 use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderName, Method, header};
+use axum::http::{HeaderMap, Method, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use std::rc::Rc;
 use tokio_util::sync::CancellationToken;
-
-pub(super) static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 
 /// The API on one thread. Its buffers and its meter belong to the whole node.
 pub(super) struct HttpApi {
@@ -125,19 +124,4 @@ impl HttpSession {
         let caller = Box::pin(self.api.store.log_in(name, password)).await?;
         caller.ok_or_else(|| refusal("the name or the password is wrong, or the name is revoked"))
     }
-}
-
-/// The value of a header that may appear once.
-pub(super) fn single_header<'a>(
-    headers: &'a HeaderMap,
-    name: &HeaderName,
-) -> Result<Option<&'a str>, Problem> {
-    let mut values = headers.get_all(name).into_iter();
-    let Some(value) = values.next() else { return Ok(None) };
-    if values.next().is_none()
-        && let Ok(text) = value.to_str()
-    {
-        return Ok(Some(text));
-    }
-    Err(Problem::invalid(format!("{name}: expected one header, in ASCII")))
 }

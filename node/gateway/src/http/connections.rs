@@ -48,8 +48,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for which unread input is discarded. Closing at once would reset the connection, and a client
 /// that is still sending a refused body would never see the reason.
 const LINGER: Duration = Duration::from_secs(2);
-/// When a node stops, a connection stays open for one more request within this time. A client that sends into a
-/// closing connection cannot know the outcome of its write.
+/// When a node stops, a connection stays open for one more request within this time. A client that sends into
+/// a closing connection cannot know the outcome of its write.
 const CLOSING_GRACE: Duration = Duration::from_millis(250);
 /// Largest request head. It has room for a percent-encoded key of the maximum length.
 const HEAD_BYTES_MAX: usize = 64 << 10;

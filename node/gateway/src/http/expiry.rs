@@ -2,7 +2,8 @@
 //!
 //! The header is an absolute time, so that a value keeps its exact expiry however long its update takes.
 
-use super::call::{ApiCall, single_header};
+use super::call::ApiCall;
+use super::headers::single_header;
 use super::problem::Problem;
 use super::query::parse_duration;
 use anser_proto::replace::EXPIRES_NEVER;

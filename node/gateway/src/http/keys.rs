@@ -1,10 +1,11 @@
 //! Reads, writes and deletes one key.
 
 use super::buffers::Buffers;
-use super::call::{ApiCall, IDEMPOTENCY_KEY, single_header};
+use super::call::ApiCall;
 use super::documents::{FoundJson, WrittenJson, revision_of};
 use super::etags::{Tags, etag};
 use super::expiry::{EXPIRES_AT, RequestedExpiry};
+use super::headers::{IDEMPOTENCY_KEY, single_header};
 use super::json_text::JsonBody;
 use super::json_writer::{JsonWriter, value_bytes};
 use super::openapi::{

@@ -106,7 +106,7 @@ pub(super) struct AttemptOption {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(super) struct AttemptHeader {
-    /// With `attempt`: the Unix time in milliseconds at which the first attempt was sent, by the nodes' clock.
+    /// With `attempt`: when the first attempt was sent, in Unix milliseconds by the nodes' clock.
     #[param(rename = "Anser-First-Sent-At-Ms", nullable = false)]
     first_sent_at_ms: Option<u64>,
 }

@@ -33,7 +33,7 @@ pub(super) struct Problem {
     /// The position of the operation that has failed a whole batch, from 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<u32>,
-    /// After a refusal of `Anser-First-Sent-At-Ms`, the Unix time in milliseconds at which the request arrived.
+    /// After a refusal of `Anser-First-Sent-At-Ms`, when the request arrived, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     arrived_at_ms: Option<u64>,
     /// True if the key no longer remembers requests of this age, so that further repeats are useless.

@@ -117,8 +117,8 @@ impl Store {
         attempt.map_err(|error| delivery.refusal(error, retry))
     }
 
-    /// Whether a brief stall has just ended. After any stall, it first waits until the connections know whether
-    /// their clients have left.
+    /// Whether a brief stall has just ended. After any stall, it first waits until the connections know
+    /// whether their clients have left.
     pub(crate) async fn outwait_stall(&self) -> bool {
         let detector = self.0.sockets.detector();
         if !detector.has_just_ended() {

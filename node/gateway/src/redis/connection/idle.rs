@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
-/// The least timeout of a worker that runs its job, since the node knows its host by this connection. A leaked
-/// connection whose last pop has succeeded looks the same.
+/// The least timeout of a worker that runs its job, since the node knows its host by this connection. A
+/// leaked connection whose last pop has succeeded looks the same.
 const JOB_TIMEOUT_MIN: Duration = Duration::from_secs(3600);
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {

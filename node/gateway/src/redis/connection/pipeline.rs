@@ -59,7 +59,8 @@ pub(super) struct Pipeline {
     window: PipelineWindow,
     /// Set while the keyspace lacks room for the requests.
     hold: Option<share::Hold>,
-    /// When the keyspace's limit stops holding requests back. Each pass of the connection determines it again.
+    /// When the keyspace's limit stops holding requests back. Each pass of the connection determines it
+    /// again.
     pub(super) limit_ends: Option<Instant>,
     sent: SentRequests,
     tasks: Tasks<Finished>,

@@ -137,15 +137,15 @@ impl Session {
         if !self.service.sentinel.is_failing.load(SeqCst) {
             return false;
         }
-        // A worker sends its next command as soon as it has its job. RQ abandons the job if that command meets
-        // a closing connection.
+        // A worker sends its next command as soon as it has its job. RQ abandons the job if that command
+        // meets a closing connection.
         let is_idle_wait = is_blocking && !self.may_have_taken_job();
         self.origin.get().must_move(is_idle_wait || self.client.is_subscribed())
             && (is_idle_wait || !(self.may_hold_job() || self.stays_for_job()))
     }
 
-    /// Whether the connection stays at a failing node for the sake of a job on its host. Celery gives up its pop
-    /// even if only the connection of its subscriptions closes.
+    /// Whether the connection stays at a failing node for the sake of a job on its host. Celery gives up its
+    /// pop even if only the connection of its subscriptions closes.
     pub(super) fn stays_for_job(&self) -> bool {
         !self.service.sentinel.has_failed_for_long.load(SeqCst) && self.may_host_hold_job()
     }

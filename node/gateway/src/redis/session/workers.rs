@@ -2,8 +2,8 @@
 //!
 //! The workers of RQ and Celery exit on an error reply, whereas they outwait a Redis that is slow to answer.
 //! Their commands therefore [outwait an outage](crate::redis::outages). A worker has several connections and
-//! processes, of which only one blocks for jobs, so its address identifies it. Where a command cannot wait any
-//! longer, its connection closes, as it would with a Redis that is down.
+//! processes, of which only one blocks for jobs, so its address identifies it. Where a command cannot wait
+//! any longer, its connection closes, as it would with a Redis that is down.
 //!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
@@ -46,8 +46,8 @@ struct HostState {
     pop_attempts: usize,
     /// The number of its connections whose latest blocking pop or move has returned a job.
     connections_with_job: usize,
-    /// The number of those jobs that it *holds*: no [`JobRecord`] has arrived for them. RQ holds a job while it
-    /// runs. Celery holds one until it has read the reply to its pop, which may have to outwait an outage.
+    /// The number of those jobs that it *holds*: no [`JobRecord`] has arrived for them. RQ holds a job while
+    /// it runs. Celery holds one until it has read the reply to its pop, which may have to outwait an outage.
     held_jobs: usize,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
@@ -298,8 +298,8 @@ impl Session {
         first_failure + DELAY_WAIT_MAX
     }
 
-    /// Gives the next pipeline a wait of its own. Under a lasting overload, a worker's commands fail often, but
-    /// each of them soon succeeds.
+    /// Gives the next pipeline a wait of its own. Under a lasting overload, a worker's commands fail often,
+    /// but each of them soon succeeds.
     pub(crate) fn end_worker_wait(&self) {
         self.worker.first_failure.set(None);
     }

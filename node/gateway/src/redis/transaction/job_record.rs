@@ -1,8 +1,8 @@
 //! Recognizes the block with which a worker records the job that it has popped.
 //!
 //! Celery stores the job in a hash and indexes it in a sorted set, under one name. It drops the job if that
-//! fails, so the block waits for disk space. The block alone must identify it, since a load balancer may send it
-//! to another node than the pop.
+//! fails, so the block waits for disk space. The block alone must identify it, since a load balancer may send
+//! it to another node than the pop.
 //!
 //! It is deliberately not a move. The worker would then take the whole backlog, and acknowledge tasks that
 //! fail because they cannot store their states, retries or successors.

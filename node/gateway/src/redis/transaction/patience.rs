@@ -122,8 +122,8 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     }
 }
 
-/// Whether a block continues its wait although the node has stalled meanwhile. The record of a job does, since
-/// its client would drop the job. Any other block starts again if the stall was brief.
+/// Whether a block continues its wait although the node has stalled meanwhile. The record of a job does,
+/// since its client would drop the job. Any other block starts again if the stall was brief.
 async fn outlasts_stall(session: &Session, sequel: Sequel) -> bool {
     if !sequel.is_harmless_when_late() {
         return false;
@@ -143,7 +143,8 @@ pub(super) fn sequel_of(session: &Session, items: &[Item]) -> Sequel {
     }
 }
 
-/// Waits for the abandoned writes to the keys of a block. The record of a job waits as long as its client does.
+/// Waits for the abandoned writes to the keys of a block. The record of a job waits as long as its client
+/// does.
 pub(super) async fn outwait_abandoned(session: &Session, arrival: Instant) -> Result<(), StoreError> {
     loop {
         let result = outwait_abandoned_once(session, arrival).await;

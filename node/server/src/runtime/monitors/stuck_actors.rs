@@ -5,7 +5,8 @@ use anser_host::{ActorHandle, ActorWatchdog};
 use anyhow::{Context, Result};
 use std::time::Duration;
 
-/// The process aborts, to be restarted by its supervisor, once so many polls in a row have found an actor stuck.
+/// The process aborts, to be restarted by its supervisor, once so many polls in a row have found an actor
+/// stuck.
 const STUCK_POLLS_MAX: u32 = 30;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -34,8 +35,8 @@ pub(crate) fn watch(switchboard: &Switchboard) -> Result<ActorWatchdog> {
     ActorWatchdog::start(handles, stuck).context("cannot start the actor watchdog")
 }
 
-/// Counts polls rather than elapsed time. A step that a pause of the process has interrupted looks stuck for a
-/// moment, and so may a step after the next pause.
+/// Counts polls rather than elapsed time. A step that a pause of the process has interrupted looks stuck for
+/// a moment, and so may a step after the next pause.
 fn stays_stuck(mut is_stuck: impl FnMut() -> bool, interval: Duration) -> bool {
     (0..STUCK_POLLS_MAX).all(|_| {
         std::thread::sleep(interval);

@@ -41,8 +41,8 @@ pub const ASKING_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// counts only once.
 pub const OVERDUE_MAX: u8 = 4;
 /// A reply is overdue after this silence if the replies of silent receivers fill one receiver's share. Every
-/// proposal stores and sends them, and they may hold up the key's writes. It must exceed the longest attempt of a
-/// receiver, which asks only once in each attempt. Large replies make those attempts slow.
+/// proposal stores and sends them, and they may hold up the key's writes. It must exceed the longest attempt
+/// of a receiver, which asks only once in each attempt. Large replies make those attempts slow.
 pub const CROWDED_SILENCE_MS: u64 = 75_000;
 /// A reply that will be overdue within its silence divided by this number is counted with the overdue ones,
 /// since each count costs a round.

@@ -4,16 +4,16 @@
 //! waits for admission has a future and a timer instead. Thousands of those would reach their time limit
 //! together, and their errors would take the CPU time that the others need.
 //!
-//! Invariant (I-615): a pipeline exceeds its share only while its keyspace has room, or its replicas are slow. A
-//! share is at least one request, so a pipeline is held back only while a request of its own runs, whose end
-//! wakes it.
+//! Invariant (I-615): a pipeline exceeds its share only while its keyspace has room, or its replicas are
+//! slow. A share is at least one request, so a pipeline is held back only while a request of its own runs,
+//! whose end wakes it.
 
 use super::Pipeline;
 use crate::store::PipelineShare;
 use tokio::time::Instant;
 
-/// The least share of a client that may hold a job. The writes that store it must start together, since only a
-/// running write outwaits an outage.
+/// The least share of a client that may hold a job. The writes that store it must start together, since only
+/// a running write outwaits an outage.
 const JOB_SHARE_MIN: usize = 4;
 
 /// The state of a pipeline whose keyspace lacks room for its requests.

@@ -51,7 +51,8 @@ pub(crate) async fn answer(session: &Session, query: SentinelQuery) -> Frame {
 }
 
 /// Chooses the client's master, and tells that gateway to expect it: a ready peer that the port prefers,
-/// otherwise this gateway while its node is ready, or while a worker on the client's host holds one of its jobs.
+/// otherwise this gateway while its node is ready, or while a worker on the client's host holds one of its
+/// jobs.
 async fn refer(session: &Session) -> Option<RedisAddress> {
     let store = session.store();
     let visitor = session.visitor();
