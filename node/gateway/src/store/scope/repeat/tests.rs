@@ -165,6 +165,20 @@ fn late_first_attempt_does_not_follow_an_evicted_repeat() {
 }
 
 #[test]
+fn late_repeat_does_not_follow_an_evicted_first_attempt() {
+    after_delayed_attempt(async |replica, scope, write| {
+        let first_sent_ms = WALL_MS - 5000;
+        replica.borrow_mut().behind_ms = 5000 - MARGIN_MS;
+        with_attempt(scope, false, first_sent_ms).put_if(write, Condition::None).await.unwrap();
+        (0..RECENT_MAX as u64).for_each(|seq| replica.borrow_mut().delete(seq));
+        replica.borrow_mut().behind_ms = 0;
+        let repeat = with_attempt(scope, true, first_sent_ms);
+        assert_eq!(repeat.put_if(write, Condition::None).await.unwrap_err(), StoreError::Forgotten);
+        assert_eq!(replica.borrow().register.entry(), None);
+    });
+}
+
+#[test]
 fn first_attempt_that_a_busy_key_has_refused_gets_a_new_timestamp() {
     after_delayed_attempt(async |replica, scope, write| {
         replica.borrow_mut().delays_next = true;

@@ -9,6 +9,7 @@ use crate::config::Config;
 use crate::redis::session::workers::await_first_quorum;
 use crate::store::fake;
 use anser_model::KeyspaceId;
+use anser_proto::client::Failure;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
 use anser_resp::Frame;
@@ -150,7 +151,7 @@ fn overloaded_node_sheds_only_the_commands_of_other_clients() {
             }
             let mut flood = outage.service.upgrade().unwrap().store.claim_share(KeyspaceId(1));
             flood.report_held(usize::MAX);
-            outage.begin(Onset::UnseenContention, outage_s);
+            outage.fail_locks(Onset::UnseenContention, outage_s);
             assert_eq!(client.exec(block).await == Frame::Array(vec![Frame::Integer(1); 2]), waits);
         });
     }
@@ -213,6 +214,30 @@ fn read_of_a_damaged_key_fails_at_the_usual_time() {
             assert!(is_error(&worker.run(line).await, "NOREPLICAS"), "{line}");
             assert!(sent.elapsed() < Duration::from_secs(5), "{line}");
         }
+    });
+}
+
+#[test]
+fn worker_gets_the_error_of_its_own_command_after_an_outage() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        outage.begin(Onset::Refusal, 20);
+        assert!(is_error(&child.run("GET jobs").await, "WRONGTYPE"));
+    });
+}
+
+#[test]
+fn worker_gets_the_error_that_its_library_takes_for_a_lost_connection() {
+    let fault = |execute: &ExecuteRequest| {
+        (execute.key.as_bytes() == "loading").then(|| Fault::Refusal(Failure::NotReady))
+    };
+    run_with_faults(fault, async |[mut popper, mut child, ..], _| {
+        popper.run(HANDSHAKE).await;
+        child.run(HANDSHAKE).await;
+        popper.run("BRPOP empty 1").await;
+        let sent = Instant::now();
+        assert!(is_error(&child.run("GET loading").await, "LOADING"));
+        assert!(sent.elapsed() > Duration::from_secs(140), "{:?}", sent.elapsed());
     });
 }
 

@@ -178,6 +178,20 @@ fn failing_node_names_itself_to_celery_until_its_job_is_recorded_or_given_up() {
 }
 
 #[test]
+fn node_that_has_failed_for_long_no_longer_names_itself() {
+    run(async |popper, other, outage| {
+        tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
+        refer(outage);
+        start_worker(popper, other).await;
+        other.fake.is_serving.set(false);
+        sleep(Duration::from_secs(140)).await;
+        assert!(!other.run("SENTINEL MASTERS").await.is_error());
+        sleep(Duration::from_secs(20)).await;
+        assert!(other.run("SENTINEL MASTERS").await.is_error());
+    });
+}
+
+#[test]
 fn error_is_sent_if_a_resend_could_repeat_a_write() {
     run(async |child, popper, outage| {
         refer(outage);
