@@ -120,7 +120,7 @@ class Machine:
                     self.note_downtime("restart in place", now() - NOTICED_WITHIN_S, now())
 
     def notice_interrupted_restart(self) -> None:
-        """A kill may come while the node stops for a restart in place, which then never happens."""
+        """While the node stops for a restart in place, a kill may prevent that, or a pause delay it."""
         since_start = self.log.read_text(errors="replace").rpartition(STARTED)[2]
         if self.has_served and self.stop_by is None and STOPPING in since_start:
             self.note_downtime("restart in place", now() - NOTICED_WITHIN_S, now())
@@ -192,6 +192,7 @@ class Machine:
 
     def pause(self, seconds: float) -> None:
         if self.process:
+            self.notice_interrupted_restart()
             self.note("SIGSTOP")
             self.process.send_signal(signal.SIGSTOP)
             self.resume_at = max(self.resume_at or 0, now() + seconds)
