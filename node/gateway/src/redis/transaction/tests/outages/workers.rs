@@ -235,6 +235,7 @@ fn worker_gets_the_error_that_its_library_takes_for_a_lost_connection() {
         popper.run(HANDSHAKE).await;
         child.run(HANDSHAKE).await;
         popper.run("BRPOP empty 1").await;
+        popper.fake.is_serving.set(false);
         let sent = Instant::now();
         assert!(is_error(&child.run("GET loading").await, "LOADING"));
         assert!(sent.elapsed() > Duration::from_secs(140), "{:?}", sent.elapsed());
