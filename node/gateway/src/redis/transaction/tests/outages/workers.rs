@@ -229,7 +229,7 @@ fn worker_gets_the_error_of_its_own_command_after_an_outage() {
 #[test]
 fn worker_gets_the_error_that_its_library_takes_for_a_lost_connection() {
     let fault = |execute: &ExecuteRequest| {
-        (execute.key.as_bytes() == "loading").then(|| Fault::Refusal(Failure::NotReady))
+        (execute.key.as_bytes() == "loading").then_some(Fault::Refusal(Failure::NotReady))
     };
     run_with_faults(fault, async |[mut popper, mut child, ..], _| {
         popper.run(HANDSHAKE).await;
