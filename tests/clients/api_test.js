@@ -256,8 +256,13 @@ check("the repeat of a write is applied once", async (fixture) => {
 check("a lost reply stays unknown after a failure", async ({ bank, bankAt, key }) => {
   await assert.rejects(bankAt([LOSSY, CLOSED], 0).put(key, 1), anser.UnknownOutcome);
   assert.equal(await bank.get(key), 1);
+});
+
+check("a repeat learns that its condition has failed", async ({ bank, bankAt, key }) => {
+  await bank.put(key, 1);
   const [result] = await bankAt([LOSSY, NODE]).batch([{ op: "put", key, value: 2, ifRevision: null }]);
-  assert.ok(result instanceof anser.UnknownOutcome);
+  assert.ok(result instanceof anser.ConditionFailed);
+  assert.equal(await bank.get(key), 1);
 });
 
 check("an atomic batch is not repeated", async ({ bankAt, key }) => {

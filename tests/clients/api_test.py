@@ -186,10 +186,14 @@ class Operations(unittest.TestCase):
         with self.assertRaises(anser.UnknownOutcome):
             self.connect(LOSSY, CLOSED, retry_for=0).keyspace("bank", anser.JSON).put(self.key, 1)
         self.assertEqual(self.bank.get(self.key), 1)
+
+    def test_repeat_learns_that_its_condition_has_failed(self) -> None:
+        self.bank.put(self.key, 1)
         [result] = (
             self.connect(LOSSY, NODE).keyspace("bank", anser.JSON).batch([Put(self.key, 2, if_revision=None)])
         )
-        self.assertIsInstance(result, anser.UnknownOutcome)
+        self.assertIsInstance(result, anser.ConditionFailed)
+        self.assertEqual(self.bank.get(self.key), 1)
 
     def test_atomic_batch_is_not_repeated(self) -> None:
         with self.assertRaises(anser.UnknownOutcome):
