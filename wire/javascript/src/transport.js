@@ -108,8 +108,11 @@ export class Transport {
       };
       request.on("error", fail);
       request.on("socket", (socket) => {
+        // Deno would silently send the request again if a reused connection closes.
+        request.reusedSocket = false;
         if (socket.connecting) socket.once(isSecure ? "secureConnect" : "connect", start);
-        else start();
+        // In Deno, an upload in slices stalls if it starts within this event.
+        else queueMicrotask(start);
       });
       request.on("response", (response) => {
         hasResponse = true;
