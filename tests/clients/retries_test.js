@@ -6,7 +6,7 @@ import http from "node:http";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import * as anser from "../../wire/javascript/src/index.js";
-import { Transport } from "../../wire/javascript/src/transport.js";
+import { readBody, Transport } from "../../wire/javascript/src/transport.js";
 import { Turns } from "../../wire/javascript/src/turns.js";
 
 const BUSY = { status: 503, type: "urn:anser:problem:node-busy" };
@@ -290,4 +290,24 @@ check("a feed outlasts a few long waits for replicas", async (fixture) => {
   fixture.open.unshift(db);
   await assert.rejects(db.keyspace("bank", anser.JSON).feed().next(), anser.Unavailable);
   assert.equal(fixture.asked.length, 5);
+});
+
+test("a request on a reused connection that closes is not sent again", async () => {
+  let requests = 0;
+  const server = http.createServer((_, response) => ++requests === 2 ? response.destroy() : response.end());
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+  const transport = new Transport(undefined);
+  const exchange = { method: "POST", path: "/", headers: {}, connectMaxMs: 30_000, silenceMaxMs: 30_000 };
+  const send = async () =>
+    await readBody(await transport.send(new URL(`http://127.0.0.1:${port}`), exchange));
+  try {
+    await send();
+    await sleep(50);
+    await assert.rejects(send(), { code: "ECONNRESET" });
+    assert.equal(requests, 2);
+  } finally {
+    transport.close();
+    server.close();
+  }
 });
