@@ -5,8 +5,8 @@ import queues
 from app_celery import enqueue, pool
 
 TASKS = range(1000)
-# A blocked worker is disconnected after 8 s.
-OUTAGES_S = [8, 20, 8, 20]
+# A blocked worker is disconnected after 8 s, and gives up a pop in doubt after at most 51 s.
+OUTAGES_S = [8, 20, 8, 60, 60]
 TASKS_BETWEEN_OUTAGES = 100
 # It outlasts the wait of a worker's commands.
 IDLE_OUTAGE_S = 180

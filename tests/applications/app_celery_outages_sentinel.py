@@ -21,7 +21,6 @@ app.conf.broker_transport_options = {
     "visibility_timeout": 30,
     "unacked_restore_interval": 1,
     "unacked_mutex_expire": 10,
-    "health_check_interval": 600,
 }
 
 

@@ -8,8 +8,9 @@ from app_rq import enqueue, queue
 
 JOBS = range(200)
 WORKERS = 4
-# A blocked worker is disconnected after 8 s.
-OUTAGES_S = [6, 20, 6]
+# A blocked worker is disconnected after 8 s. A worker without a job waits for 150 s.
+OUTAGES_S = [6, 20, 6, 180]
+IDLE_OUTAGE_S = 20
 JOBS_BETWEEN_OUTAGES = 30
 
 
@@ -31,7 +32,7 @@ def check() -> None:
             pause_majority(seconds, workers)
         queues.wait_for_count(len(JOBS))
         # Idle workers survive too.
-        pause_majority(max(OUTAGES_S), workers)
+        pause_majority(IDLE_OUTAGE_S, workers)
         last_jobs = range(JOBS.stop, JOBS.stop + JOBS_BETWEEN_OUTAGES)
         enqueue(last_jobs)
         harness.wait_completed(last_jobs)

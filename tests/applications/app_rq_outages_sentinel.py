@@ -11,7 +11,7 @@ from app_rq import enqueue, queue
 
 JOBS = range(200)
 WORKERS = 4
-OUTAGES_S = [6, 20, 20]
+OUTAGES_S = [6, 20, 20, 180]
 JOBS_BETWEEN_OUTAGES = 30
 
 

@@ -25,6 +25,7 @@ mod outages;
 mod outcome;
 mod pop;
 mod precedence;
+mod requeue;
 mod retry_codes;
 mod sentinel_listener;
 mod session;

@@ -49,7 +49,7 @@ pub(crate) use exchange::{ReplyInbox, ReplySlot};
 pub(crate) use first_attempt::{BatchTime, FirstAttempt, KeyCommands};
 pub(crate) use large_reads::ListedElements;
 pub use mailbox::{GatewayHost, Mailbox, Mailboxes, NodeHealth};
-pub(crate) use persistence::{ClientPresence, DELAY_WAIT_MAX, PERSISTENCE, Persistence};
+pub(crate) use persistence::{ClientPresence, DELAY_WAIT_MAX, KeepReply, PERSISTENCE, Persistence};
 pub use scope::{DatedAttempt, Scope, WatchLoop, Write};
 pub(crate) use shared::PAGES_MAX;
 pub use shared::SharedStore;
@@ -205,7 +205,7 @@ impl Store {
     }
 
     /// Whether the node has left its cluster for good.
-    fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.node_wide().mailboxes.removal.is_cancelled()
     }
 
@@ -465,15 +465,14 @@ impl Store {
 
     /// Whether the key's register will keep the reply to these commands.
     fn keeps_reply(&self, delivery: &StoreDelivery<'_>, commands: &[Command]) -> bool {
-        let may_be_kept = delivery.is_write
-            && delivery.keyspace.is_linearizable
-            && delivery.persistence.is_none_or(|persistence| persistence.may_keep_reply);
+        let keep_reply = delivery.persistence.map_or(KeepReply::IfNeeded, |limits| limits.keep_reply);
+        let may_be_kept =
+            delivery.is_write && delivery.keyspace.is_linearizable && keep_reply != KeepReply::Never;
         let is_large = || shortage::is_large_addition(commands, delivery.bytes);
         // Only a kept refusal proves that full disks have left its first attempt without effect.
         let is_move = delivery.persistence.is_some_and(|persistence| persistence.is_move);
-        may_be_kept
-            && (hands_over_data(commands) || commits_block(commands) || is_move || is_large())
-            && self.may_extend_requests()
+        let is_needed = || hands_over_data(commands) || commits_block(commands) || is_move || is_large();
+        may_be_kept && (keep_reply == KeepReply::Always || is_needed()) && self.may_extend_requests()
     }
 
     fn execution(keyspace: &Keyspace, key: &Key, request: Request) -> ClientRequest {

@@ -95,12 +95,16 @@ impl<'a> OutageWait<'a> {
         let session = self.session;
         // A worker sends nothing else while it waits, so an error would shed no load.
         let may_pass = cause == Cause::Overloaded || self.is_outage(cause);
-        if !may_pass || !session.waits_as_worker(self.worker_scope) {
+        // RQ stores data before and after each job, and would exit with the job that it has taken.
+        let waits_for_room = cause == Cause::DiskFull && session.is_rq_worker();
+        if !(may_pass || waits_for_room) || !session.waits_as_worker(self.worker_scope) {
             return None;
         }
         let shared_end = session.record_worker_failure();
         // Slow attempts could look like separate outages.
-        let ends_at = *self.worker_ends_at.get_or_insert(shared_end);
+        let usual_end = *self.worker_ends_at.get_or_insert(shared_end);
+        let is_unlimited = waits_for_room || session.waits_for_held_job();
+        let ends_at = if is_unlimited { Instant::now() + DELAY_WAIT_MAX } else { usual_end };
         self.pause(ends_at, Sequel::Nothing).await?;
         session.waits.restart();
         Some(session.waits.start_by(Instant::now()))
@@ -130,7 +134,7 @@ impl<'a> OutageWait<'a> {
             session.removals.waiting_writes.update(|count| count + 1);
         }
         // Only the connection limits this wait.
-        if self.ends_at.is_some() && sequel.has_only_copy() {
+        if self.ends_at.is_some() && (sequel.has_only_copy() || session.waits_for_held_job()) {
             return Some(Instant::now() + DELAY_WAIT_MAX);
         }
         self.ends_at

@@ -7,6 +7,7 @@ use crate::redis::blocked::turn::HeldTurn;
 use crate::redis::blocked::{OUTAGE_MAX, Places, PopKind, QueueDemand};
 use crate::redis::long_locks::LongLockWait;
 use crate::redis::precedence::Precedence;
+use crate::redis::requeue::pop_or_requeue;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -40,8 +41,14 @@ pub(super) struct AttemptTiming<'a> {
 /// Runs a pop that was read at `arrival`. No other command of the connection may be running.
 pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Result<Frame, StoreError> {
     session.check(&pop.command)?;
+    let may_requeue = pop.blocking != Blocking::No && session.is_linearizable();
     let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
-        Ok(pop.frame(key, execute(session, key, &pop.command, timing).await?))
+        let reply = if may_requeue {
+            pop_or_requeue(session, key, &pop.command, timing.start_by, timing.persistence).await?
+        } else {
+            execute(session, key, &pop.command, timing).await?
+        };
+        Ok(pop.frame(key, reply))
     };
     let sources =
         Sources { keys: &pop.keys, probe: &pop.probe, blocking: pop.blocking, kind: PopKind::Request };
@@ -123,7 +130,7 @@ async fn take(
 ) -> Result<Option<Frame>, StoreError> {
     match time_limit(sources.blocking) {
         Some(limit) => {
-            session.record_blocking_pop();
+            session.record_blocking_pop(sources.keys);
             let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
                 let taken = attempt(key, timing).await?;
                 if taken.as_ref().is_some_and(|frame| !frame.is_error()) {

@@ -30,6 +30,18 @@ pub(crate) enum ClientPresence {
     Waiting,
 }
 
+/// Whether a linearizable key keeps the reply to a write. That gives the write a definite result after any
+/// outage, and may cost a round for the confirmation.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeepReply {
+    /// The sender knows that the reply is not needed, although the commands may suggest that.
+    Never,
+    /// The commands decide.
+    IfNeeded,
+    /// The client cannot cope with an unknown outcome.
+    Always,
+}
+
 /// The limits on the repetitions of a write in doubt. Its first attempt has its usual time in any case.
 #[derive(Clone, Copy)]
 pub(crate) struct Persistence<'a> {
@@ -42,9 +54,7 @@ pub(crate) struct Persistence<'a> {
     pub has_client: Option<&'a dyn Fn() -> bool>,
     /// `None` unless the request is that of one Redis connection.
     pub presence: Option<&'a dyn Fn() -> ClientPresence>,
-    /// False if the sender knows that the reply need not be kept, although the commands suggest that. It
-    /// saves the round that confirms the reply.
-    pub may_keep_reply: bool,
+    pub keep_reply: KeepReply,
     /// Whether `has_client` also prolongs a request whose reply is not kept, for as long as nodes accept its
     /// request ID.
     pub is_patient: bool,
@@ -65,7 +75,7 @@ impl Persistence<'_> {
             abandoned: None,
             has_client: None,
             presence: None,
-            may_keep_reply: true,
+            keep_reply: KeepReply::IfNeeded,
             is_patient: false,
             is_move: false,
         }

@@ -1,13 +1,13 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
 use super::removals::{Sequel, is_push, takes_job};
-use super::workers::is_safe_to_resend;
+use super::workers::{is_rq_key, is_safe_to_resend};
 use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
 use crate::store::{
-    BatchTime, ClientPresence, Executed, FirstAttempt, KeyCommands, Keyspace, Persistence, ReplySlot,
-    SLOW_WRITE_MIN, StoreError,
+    BatchTime, ClientPresence, Executed, FirstAttempt, KeepReply, KeyCommands, Keyspace, Persistence,
+    ReplySlot, SLOW_WRITE_MIN, StoreError,
 };
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
@@ -32,6 +32,8 @@ struct AllowedRequest {
     takes_job: bool,
     sequel: Sequel,
     pushes_due_job: bool,
+    /// Whether it is a linearizable write of RQ.
+    is_rq_write: bool,
 }
 
 /// A request that was [sent at once](Session::send_at_once).
@@ -92,9 +94,9 @@ impl Session {
         slot: ReplySlot,
     ) -> Option<SentRequest> {
         let request = self.allow(key, commands, start_by, time.instant).ok()?;
-        // A move needs its extension from the first attempt on.
-        if request.sequel == Sequel::DueJob || (request.is_write && self.store().may_have_abandoned_writes())
-        {
+        // A move or a kept reply needs its extension from the first attempt on.
+        let needs_extension = request.sequel == Sequel::DueJob || request.is_rq_write;
+        if needs_extension || (request.is_write && self.store().may_have_abandoned_writes()) {
             return None;
         }
         let first = self.store().send_at_once(request.of(key, commands), time, slot)?;
@@ -150,13 +152,18 @@ impl Session {
             && commands.iter().all(is_safe_to_resend)
             && self.is_known_connected()
             && self.is_on_worker_host();
+        let keep_reply = match persistence.keep_reply {
+            KeepReply::IfNeeded if request.is_rq_write => KeepReply::Always,
+            chosen => chosen,
+        };
         Persistence {
+            keep_reply,
             has_client: persistence.has_client.or(Some(has_client)),
             presence: Some(presence),
             is_patient: persistence.is_patient
                 || is_of_worker
                 || (request.sequel != Sequel::Nothing && self.is_known_connected()),
-            is_move: request.sequel == Sequel::DueJob,
+            is_move: persistence.is_move || request.sequel == Sequel::DueJob,
             ..persistence
         }
     }
@@ -182,6 +189,7 @@ impl Session {
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
         let takes_job = is_write && keyspace.is_linearizable && commands.iter().any(takes_job);
         let sequel = self.sequel_of(commands, start_by);
+        let is_rq_write = is_write && keyspace.is_linearizable && is_rq_key(key) && self.is_on_worker_host();
         Ok(AllowedRequest {
             caller,
             keyspace,
@@ -193,6 +201,7 @@ impl Session {
             takes_job,
             sequel,
             pushes_due_job: sequel == Sequel::DueJob && commands.iter().any(is_push),
+            is_rq_write,
         })
     }
 

@@ -5,13 +5,15 @@
 //! processes, of which only one blocks for jobs, so its address identifies it. Where a command cannot wait
 //! any longer, its connection closes, as it would with a Redis that is down.
 //!
+//! RQ is recognized by its keys, since it also exits on an unknown outcome or a full disk.
+//!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
 use super::{RedisService, Session};
 use crate::lock::lock;
 use crate::store::{DELAY_WAIT_MAX, NodeHealth};
-use anser_model::KeyspaceId;
 use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
+use anser_model::{Key, KeyspaceId};
 use foldhash::HashMap;
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
@@ -27,6 +29,8 @@ const HOSTS_MAX: usize = 16_384;
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The start of every key of RQ.
+const RQ_PREFIX: &[u8] = b"rq:";
 
 /// An address, and the linearizable keyspace in which it has blocked for a job.
 type WorkerHost = (IpAddr, KeyspaceId);
@@ -103,6 +107,8 @@ struct BlockedConnection {
 pub(super) struct SessionWorker {
     /// Set once it has blocked for a job.
     blocked: RefCell<Option<BlockedConnection>>,
+    /// Whether its latest blocking pop or move was for a queue of RQ.
+    is_rq: Cell<bool>,
     /// Set while a [`PopAttempt`] exists.
     is_popping: Cell<bool>,
     /// The first failure of its current pipeline in the current outage.
@@ -193,8 +199,9 @@ pub(crate) async fn await_first_quorum(service: Rc<RedisService>) {
 
 impl Session {
     /// Records that the client blocks for a job.
-    pub(crate) fn record_blocking_pop(&self) {
+    pub(crate) fn record_blocking_pop(&self, queues: &[Key]) {
         let Some(host) = self.worker_host() else { return };
+        self.worker.is_rq.set(queues.iter().all(is_rq_key));
         match &mut *self.worker.blocked.borrow_mut() {
             Some(blocked) if blocked.host == host => blocked.release_job(),
             blocked => *blocked = Some(BlockedConnection::new(&self.service.workers, host)),
@@ -217,6 +224,17 @@ impl Session {
     /// Whether a worker on the client's host holds a job, or may just be taking one.
     pub(super) fn may_host_hold_job(&self) -> bool {
         self.with_host_state(|state| state.pop_attempts > 0 || state.holds_job()).unwrap_or(false)
+    }
+
+    /// Whether a worker on the client's host holds a job of the client's keyspace. The client's commands then
+    /// wait without a limit, since RQ fails the job and exits if one of its connections closes.
+    pub(crate) fn waits_for_held_job(&self) -> bool {
+        self.with_host_state(|state| state.holds_job()).unwrap_or(false)
+    }
+
+    /// Whether the connection is the one on which a worker of RQ takes its jobs.
+    pub(crate) fn is_rq_worker(&self) -> bool {
+        self.worker.is_rq.get()
     }
 
     /// Whether a worker on the client's host holds a job, in whichever keyspace.
@@ -264,7 +282,12 @@ impl Session {
         let is_in_scope = match scope {
             WorkerScope::Nothing => false,
             WorkerScope::BlockedConnections => has_blocked,
-            WorkerScope::Host => has_blocked || !self.would_move_after_error() || self.stays_for_job(),
+            WorkerScope::Host => {
+                has_blocked
+                    || !self.would_move_after_error()
+                    || self.stays_for_job()
+                    || self.waits_for_held_job()
+            }
         };
         is_in_scope && self.is_known_connected() && self.is_on_worker_host()
     }
@@ -320,6 +343,11 @@ impl Session {
         let keyspace = self.keyspace().ok().filter(|keyspace| keyspace.is_linearizable)?;
         Some((self.client.address.ip(), keyspace.id))
     }
+}
+
+/// Whether a key belongs to RQ.
+pub(super) fn is_rq_key(key: &Key) -> bool {
+    key.as_bytes().starts_with(RQ_PREFIX)
 }
 
 /// Whether a second execution leaves the same data. A worker of Celery takes a lock and binds its queues with

@@ -97,7 +97,7 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
         }
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
         let lacks_room = matches!(result, Err(Failure::Store(StoreError::DiskFull)));
-        if lacks_room && sequel == Sequel::JobRecord {
+        if lacks_room && (sequel == Sequel::JobRecord || (may_restart && plan.session.is_rq_worker())) {
             if room_wait.pause().await.is_none() {
                 return result;
             }

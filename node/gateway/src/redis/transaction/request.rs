@@ -5,7 +5,7 @@
 use super::failure::Failure;
 use super::plan::{ItemAnswer, Plan, Verdict};
 use crate::redis::session::unexpected_reply;
-use crate::store::Persistence;
+use crate::store::{KeepReply, Persistence};
 use anser_model::Key;
 use anser_model::state::register::hands_over_data;
 use anser_model::types::operation::{
@@ -64,7 +64,7 @@ async fn send_guarded(
     let persistence = Persistence {
         abandoned: plan.give_up,
         has_client: Some(&has_client),
-        may_keep_reply: keeps_reply,
+        keep_reply: if keeps_reply { KeepReply::IfNeeded } else { KeepReply::Never },
         is_patient: plan.give_up.is_some() && !keeps_reply,
         ..Persistence::after(start_by)
     };

@@ -5,6 +5,7 @@ mod long_locks;
 mod long_writes;
 mod pipelines;
 mod removals;
+mod requeue;
 mod slow_replicas;
 mod stalls;
 mod workers;
@@ -283,7 +284,7 @@ fn blocking_command_keeps_its_error_in_a_pipeline_with_other_writes() {
 }
 
 #[test]
-fn pop_is_not_sent_again_after_its_input_has_ended() {
+fn pop_takes_nothing_after_its_input_has_ended() {
     for (onset, code) in [(Onset::LostRequest, "-UNKNOWN"), (Onset::Refusal, "-NOREPLICAS")] {
         run(async |worker, other, outage| {
             outage.begin(onset, 2);

@@ -1,0 +1,117 @@
+//! I-616: the job of a blocking pop whose client has given up returns to its queue, and only then.
+
+use super::super::threads::{Fault, run_with_faults};
+use super::*;
+use anser_model::types::operation::ListCommand;
+use anser_proto::consensus::register::ExecuteRequest;
+
+fn items(items: &[&'static str]) -> Frame {
+    Frame::Array(items.iter().copied().map(Frame::bulk).collect())
+}
+
+/// Sends a pop, and leaves after some seconds.
+async fn give_up(worker: &mut Client<'_>, pop: &str, seconds: u64) {
+    send(worker, &format!("{pop}\n")).await;
+    sleep(Duration::from_secs(seconds)).await;
+    worker.stream.shutdown().await.unwrap();
+}
+
+#[test]
+fn job_of_a_worker_that_gives_up_in_an_outage_returns_to_its_place() {
+    for pop in [
+        "BLPOP jobs 1",
+        "BRPOP jobs empty 1",
+        "BLMPOP 1 1 jobs LEFT COUNT 2",
+        "BLMPOP 1 1 jobs RIGHT COUNT 2",
+    ] {
+        for onset in [Onset::LostRequest, Onset::LostReply] {
+            run(async |worker, other, outage| {
+                other.run("RPUSH jobs c").await;
+                outage.begin(onset, 1000);
+                give_up(worker, pop, 5).await;
+                assert!(remaining_output(worker).await.starts_with("-UNKNOWN"), "{pop}");
+                assert_eq!(other.run("LRANGE jobs 0 -1").await, items(&["a", "b", "c"]), "{pop}");
+            });
+        }
+    }
+}
+
+#[test]
+fn member_of_a_sorted_set_returns_with_its_score() {
+    run(async |worker, other, outage| {
+        other.run("ZADD ranked 1 a 2 b").await;
+        outage.begin(Onset::LostReply, 40);
+        give_up(worker, "BZPOPMIN ranked 1", 5).await;
+        remaining_output(worker).await;
+        assert_eq!(other.run("ZRANGEBYSCORE ranked 1 1").await, items(&["a"]));
+    });
+}
+
+#[test]
+fn job_returns_once_although_its_push_meets_a_second_outage() {
+    for onset in [Onset::Refusal, Onset::LostRequest, Onset::LostReply] {
+        run(async |worker, other, outage| {
+            worker.run(HANDSHAKE).await;
+            worker.fake.delay.set(Duration::from_millis(500));
+            send(worker, "BLPOP jobs 1\n").await;
+            sleep(Duration::from_millis(100)).await;
+            worker.stream.shutdown().await.unwrap();
+            outage.begin(onset, 1000);
+            remaining_output(worker).await;
+            assert_eq!(other.run("LRANGE jobs 0 -1").await, items(&["a", "b"]));
+        });
+    }
+}
+
+#[test]
+fn prompt_pop_serves_a_client_that_may_have_closed_only_its_sending_side() {
+    for (greeting, is_served) in [("PING", true), (HANDSHAKE, false)] {
+        run(async |worker, other, _| {
+            worker.run(greeting).await;
+            worker.fake.delay.set(Duration::from_millis(1500));
+            give_up(worker, "BLPOP jobs 1", 1).await;
+            assert_eq!(remaining_output(worker).await.ends_with("\r\na\r\n"), is_served, "{greeting}");
+            let expected = if is_served { items(&["b"]) } else { items(&["a", "b"]) };
+            assert_eq!(other.run("LRANGE jobs 0 -1").await, expected, "{greeting}");
+        });
+    }
+}
+
+#[test]
+fn requeued_job_does_not_undo_a_later_delete() {
+    run(async |worker, other, _| {
+        worker.run(HANDSHAKE).await;
+        worker.fake.delay.set(Duration::from_millis(400));
+        send(worker, "BLPOP jobs 1\n").await;
+        sleep(Duration::from_millis(100)).await;
+        worker.stream.shutdown().await.unwrap();
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(other.run("DEL jobs").await, Frame::Integer(1));
+        remaining_output(worker).await;
+        assert_eq!(other.run("LLEN jobs").await, Frame::Integer(0));
+    });
+}
+
+#[test]
+fn job_that_waits_for_disk_space_lets_other_workers_drain_its_queue() {
+    let is_full = Rc::new(Cell::new(false));
+    let shared = Rc::clone(&is_full);
+    let fault = move |execute: &ExecuteRequest| {
+        let pushes = matches!(execute.request.commands[..], [Command::List(ListCommand::Push { .. })]);
+        assert!(!(pushes && shared.get()) || execute.request.is_move());
+        (pushes && shared.get()).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
+        worker.run(HANDSHAKE).await;
+        other.run("RPUSH jobs a b").await;
+        is_full.set(true);
+        worker.fake.delay.set(Duration::from_millis(1500));
+        give_up(&mut worker, "BLPOP jobs 1", 1).await;
+        worker.fake.delay.set(Duration::ZERO);
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(other.run("LPOP jobs").await, Frame::bulk("b"));
+        is_full.set(false);
+        remaining_output(&mut worker).await;
+        assert_eq!(other.run("LRANGE jobs 0 -1").await, items(&["a"]));
+    });
+}

@@ -1,0 +1,88 @@
+//! A worker of RQ survives any outage, a write in doubt and full disks.
+
+use super::super::super::threads::{Fault, run_with_faults};
+use super::super::{HANDSHAKE, Onset, is_error, request, run};
+use super::start_worker;
+use anser_model::types::operation::Command;
+use anser_proto::client::Failure;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_resp::Frame;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[test]
+fn host_that_runs_a_job_outwaits_an_outage_of_any_length() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        outage.begin(Onset::Refusal, 1000);
+        assert_eq!(child.run("LLEN jobs").await, Frame::Integer(1));
+        outage.begin(Onset::Refusal, 1000);
+        assert_eq!(popper.run("INCR count").await, Frame::Integer(1));
+        outage.begin(Onset::Refusal, 1000);
+        let reply = child.exec(["INCR a", "INCR b"].map(request)).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::Integer(1); 2]));
+    });
+}
+
+#[test]
+fn block_just_after_the_pop_of_a_job_outwaits_an_outage_of_any_length() {
+    run(async |worker, _, outage| {
+        worker.run(HANDSHAKE).await;
+        worker.run("BLPOP jobs 1").await;
+        outage.begin(Onset::Refusal, 1000);
+        let reply = worker.exec(["INCR a", "INCR b"].map(request)).await;
+        assert_eq!(reply, Frame::Array(vec![Frame::Integer(1); 2]));
+    });
+}
+
+#[test]
+fn write_in_doubt_learns_its_result_after_an_outage_of_any_length() {
+    for onset in [Onset::LostRequest, Onset::LostReply] {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            outage.begin(onset, 1000);
+            assert_eq!(child.run("HINCRBY rq:worker:w jobs 1").await, Frame::Integer(1));
+            assert_eq!(child.run("HGET rq:worker:w jobs").await, Frame::bulk("1"));
+        });
+    }
+}
+
+#[test]
+fn write_in_doubt_on_a_host_without_workers_fails_at_the_usual_time() {
+    run(async |producer, _, outage| {
+        producer.run(HANDSHAKE).await;
+        outage.begin(Onset::LostReply, 100);
+        assert!(is_error(&producer.run("HSET rq:job:a status queued").await, "UNKNOWN"));
+    });
+}
+
+#[test]
+fn only_the_connection_of_a_worker_of_rq_waits_for_disk_space() {
+    for (queue, waits) in [("rq:queue:default", true), ("jobs", false)] {
+        let full_until = Rc::new(Cell::new(None));
+        let shared = Rc::clone(&full_until);
+        let fault = move |execute: &ExecuteRequest| {
+            let is_full = shared.get().is_some_and(|until| Instant::now() < until);
+            let grows = execute.request.commands.iter().any(Command::stores_data);
+            (is_full && grows).then_some(Fault::Refusal(Failure::DiskFull))
+        };
+        run_with_faults(fault, async |[mut worker, mut producer, ..], _| {
+            worker.run(HANDSHAKE).await;
+            producer.run(HANDSHAKE).await;
+            worker.run(&format!("BLPOP {queue} 1")).await;
+            let fill_disks = || full_until.set(Some(Instant::now() + Duration::from_secs(200)));
+            fill_disks();
+            assert!(is_error(&producer.run("RPUSH rq:queue:default a").await, "OOM"), "{queue}");
+            assert_eq!(
+                worker.run("HSET rq:worker:w state idle").await == Frame::Integer(1),
+                waits,
+                "{queue}"
+            );
+            fill_disks();
+            let reply = worker.exec(["SADD rq:workers w", "SADD rq:queues q"].map(request)).await;
+            assert_eq!(reply == Frame::Array(vec![Frame::Integer(1); 2]), waits, "{queue}: {reply:?}");
+        });
+    }
+}

@@ -1,0 +1,30 @@
+"""RQ's worker keeps running, and loses no job, while the disks of the majority are full for a while."""
+
+import time
+
+import full_disks
+import harness
+from app_rq import enqueue, queue
+
+JOBS = range(200)
+FULL_S = 30
+
+
+def has_ended() -> bool:
+    # A job that was running cannot store its result, so RQ records its failure.
+    failed = queue.failed_job_registry.get_job_ids()
+    return set(harness.completed() + failed) == set(map(str, JOBS))
+
+
+def check() -> None:
+    enqueue(JOBS)
+    # With several queues, RQ pops a job instead of moving it.
+    with harness.module("rq.cli", "worker", "--url", harness.url(0), "default", "other", node=0) as worker:
+        harness.wait_for("the worker is busy", harness.completed)
+        with full_disks.majority():
+            time.sleep(FULL_S)
+            assert worker.poll() is None, "the worker has exited"
+            assert len(harness.completed()) < len(JOBS), "the worker has drained its queue"
+        harness.wait_for("every job has run or failed", has_ended)
+        assert worker.poll() is None, "the worker has exited"
+    assert queue.failed_job_registry.count <= 1
