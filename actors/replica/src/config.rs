@@ -59,6 +59,9 @@ pub struct ShardLimits {
     pub separation: Separation,
     /// When collections are paged.
     pub paging: PageSizes,
+    /// Whether dots have timed counters, and contexts forget authors. Only the simulator turns it off, for
+    /// the nodes of release 0.6.0.
+    pub forgets_authors: bool,
 }
 
 impl Default for ShardLimits {
@@ -75,6 +78,7 @@ impl Default for ShardLimits {
             engine: anser_storage::EngineLimits::default(),
             separation: Separation::default(),
             paging: PageSizes::default(),
+            forgets_authors: true,
         }
     }
 }

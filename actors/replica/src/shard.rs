@@ -32,6 +32,7 @@ use alloc::collections::VecDeque;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use anser_machine::{DiskRequest, FrozenMemtable, Lsn, Now, Outbox, PinEnd, StoredTable, TableId};
+use anser_model::context::TIMED_COUNTER_MIN;
 use anser_model::merkle::{Fingerprint, MerkleTree, TreeId};
 use anser_model::ring::Record;
 use anser_model::{DotAuthor, GcGeneration, KeyState, NodeId, PartitionId, RingVersion};
@@ -122,11 +123,15 @@ pub(crate) struct Minter {
 }
 
 impl Minter {
+    fn new(author: DotAuthor, is_timed: bool) -> Minter {
+        Minter { author, counter: if is_timed { TIMED_COUNTER_MIN } else { 0 } }
+    }
+
     /// Switches to a new instance ID. Required whenever the shard loses or drops versions that it minted:
     /// its contexts would otherwise cover dots that it no longer stores. Also changes [`Shard::owner`].
     pub fn renew(&mut self) {
-        self.author.life = self.author.life.next();
-        self.counter = 0;
+        let author = DotAuthor { life: self.author.life.next(), ..self.author };
+        *self = Minter::new(author, self.counter >= TIMED_COUNTER_MIN);
     }
 }
 
@@ -190,7 +195,7 @@ impl Shard {
             dead_spans: DeadSpans::default(),
             waiters: Waiters::default(),
             pins: ShardPins::default(),
-            minter: Minter { author, counter: 0 },
+            minter: Minter::new(author, config.limits.forgets_authors),
             ids: Ids::new(config.generation),
             reports: ShardReports::new(config.shard),
             empty_state: KeyState::default().encode(),

@@ -42,6 +42,7 @@ use anser_machine::{
     Count, DirectoryTrust, DiskRequest, DiskSpace, Effect, Event, Fact, Feedback, Machine, Now, Outbox,
     ReplicaSummary, SlotName, SpaceLevel,
 };
+use anser_model::context::TIMED_COUNTER_MIN;
 use anser_model::ring::{
     ClusterSpec, DcName, Durability, MemberState, NodeName, Placement, Record, Replicas, RosterEntry, Weight,
     ZoneName,

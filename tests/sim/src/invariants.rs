@@ -17,6 +17,7 @@ pub(crate) mod client_clocks_are_corrected;
 pub(crate) mod clocks_are_corrected;
 pub(crate) mod commands_have_one_order;
 pub(crate) mod commits_match_evaluations;
+pub(crate) mod contexts_forget_authors;
 pub(crate) mod contexts_grow;
 pub(crate) mod corruption_is_detected;
 pub(crate) mod decided_proposals_are_extended;

@@ -356,7 +356,7 @@ impl Node {
                     generation,
                     instance_id: self.instances[shard],
                     token_key: [0; 32],
-                    limits: self.bounds.replica,
+                    limits: ShardLimits { forgets_authors: !self.is_old(), ..self.bounds.replica },
                 })))
             }
         }

@@ -4,6 +4,7 @@
 
 mod collections;
 mod consensus;
+mod contexts;
 mod cuts;
 pub(crate) mod facts;
 mod failures;

@@ -4,6 +4,7 @@
 //! Nodes, writes and keys are identified by index. The index of a key under test is called its *slot*.
 
 pub(crate) mod collections;
+pub(crate) mod contexts;
 pub(crate) mod expiring;
 pub(crate) mod feeds;
 mod gaps;
@@ -30,6 +31,7 @@ pub(crate) mod translation;
 mod types;
 
 use anser_machine::Lsn;
+use anser_model::context::TIMED_COUNTER_MIN;
 use anser_model::level::ReplicaSite;
 use anser_model::ring::{Blind, Durability, MemberState, QuorumKind, Record};
 use anser_model::{
@@ -170,6 +172,7 @@ impl Oracle {
                     shown_writes: BTreeMap::new(),
                     last: None,
                     last_minted: HashMap::new(),
+                    timed_dots: Context::default(),
                     collected: false,
                 });
             }
@@ -423,7 +426,10 @@ impl Oracle {
                     self.writes[*gone].superseded_by_context |= !by_timestamp;
                 }
                 let last = self.slots[slot].last_minted.insert(dot.actor, *dot);
-                let forgot = last.filter(|last| !before.context().contains(last));
+                let forgot = last.filter(|last| !self.accounts_for(&before, last));
+                if dot.counter >= TIMED_COUNTER_MIN {
+                    self.slots[slot].timed_dots.insert(dot);
+                }
                 let others = after.live().iter().filter(|(other, _)| other != rid);
                 let beside = others.filter_map(|(other, _)| self.write_of(other)).collect();
                 mints.push(Mint { write, dot: *dot, reused, forgot, removed, beside });

@@ -5,17 +5,37 @@
 //! that has seen all its earlier versions of the key. A replica actor becomes a new author when it restarts,
 //! loses data, or drops a partition in which it has minted.
 //!
-//! Invariant: entries are sorted by author, no counter is zero, and no entry is ever pruned. A key that is
-//! written across many restarts therefore has a long context, with an entry for each replica instance that
-//! wrote it.
+//! A *timed* counter is also an upper bound on the timestamps of the writes that it covers, which lets a
+//! state [prune](crate::KeyState::prune_context) its context. The counters of an author are all timed, or
+//! none is. Those of release 0.6.0 and earlier count from 1, and say nothing about time.
+//!
+//! Invariant: entries are sorted by author, and no counter is zero.
 
 use crate::encoding::{ByteReader, put_length, put_varint};
+use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, InstanceId, NodeId};
 use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 /// Minimum size of an encoded entry: node ID, instance ID and counter.
 pub(crate) const ENTRY_BYTES_MIN: usize = 16 + 8 + 1;
+
+/// The lowest timed counter, from which a new author counts. As a timestamp it lies in 1970, and an author
+/// that counts from 1 never reaches it.
+pub const TIMED_COUNTER_MIN: u64 = 1 << 50;
+
+/// The counter that follows an author's `last` one, for a write with the timestamp `issued`.
+#[inline]
+pub fn next_counter(last: u64, issued: Hlc) -> u64 {
+    let next = last.saturating_add(1);
+    if last >= TIMED_COUNTER_MIN { next.max(issued.0) } else { next }
+}
+
+/// Whether a counter proves that all writes which it covers have timestamps before `time`.
+#[inline]
+pub fn is_counter_before(counter: u64, time: Hlc) -> bool {
+    (TIMED_COUNTER_MIN..time.0).contains(&counter)
+}
 
 /// A version vector: `context[a] = n` covers the dots `(a, 1..=n)` of this key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -73,6 +93,12 @@ impl Context {
             }
             *counter > 0
         });
+    }
+
+    /// Keeps the entries for which `keep` holds. It gets each as the last dot that it covers.
+    #[inline]
+    pub(crate) fn retain(&mut self, keep: impl Fn(&Dot) -> bool) {
+        self.0.retain(|(actor, counter)| keep(&Dot { actor: *actor, counter: *counter }));
     }
 
     /// Takes the pointwise maximum of both contexts.

@@ -77,6 +77,12 @@ impl<'a> ByteReader<'a> {
             self.0 = rest;
             return Some(u64::from(*byte));
         }
+        if let Some(([low @ .., high @ 1..0x80], rest)) = self.0.split_first_chunk::<9>()
+            && u64::from_le_bytes(*low) & CONTINUATION_BITS == CONTINUATION_BITS
+        {
+            self.0 = rest;
+            return Some(join_septets(u64::from_le_bytes(*low)) | u64::from(*high) << 56);
+        }
         let mut value = 0;
         for (index, byte) in self.0.iter().copied().take(VARINT_BYTES_MAX).enumerate() {
             value |= u64::from(byte & 0x7f) << (7 * index);
@@ -112,9 +118,33 @@ impl<'a> ByteReader<'a> {
     }
 }
 
+/// The high bits of eight bytes. A timestamp or a timed counter has a varint of nine bytes, whose first eight
+/// are converted at once.
+const CONTINUATION_BITS: u64 = 0x8080_8080_8080_8080;
+
+/// Concatenates the low seven bits of each byte.
+#[inline(always)]
+fn join_septets(bytes: u64) -> u64 {
+    let pairs = (bytes & 0x007f_007f_007f_007f) | (bytes & 0x7f00_7f00_7f00_7f00) >> 1;
+    let quads = (pairs & 0x0000_3fff_0000_3fff) | (pairs & 0x3fff_0000_3fff_0000) >> 2;
+    (quads & 0x0000_0000_0fff_ffff) | (quads & 0x0fff_ffff_0000_0000) >> 4
+}
+
+/// The inverse of [`join_septets`], for the low 56 bits.
+#[inline(always)]
+fn split_septets(value: u64) -> u64 {
+    let quads = (value & 0x0000_0000_0fff_ffff) | (value << 4 & 0x0fff_ffff_0000_0000);
+    let pairs = (quads & 0x0000_3fff_0000_3fff) | (quads << 2 & 0x3fff_0000_3fff_0000);
+    (pairs & 0x007f_007f_007f_007f) | (pairs << 1 & 0x7f00_7f00_7f00_7f00)
+}
+
 /// Appends a varint in its shortest form.
 #[inline]
 pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    if value >> 56 != 0 {
+        out.extend_from_slice(&(split_septets(value) | CONTINUATION_BITS).to_le_bytes());
+        value >>= 56;
+    }
     while value >= 0x80 {
         let [low, ..] = value.to_le_bytes();
         out.push(low | 0x80);
@@ -158,6 +188,21 @@ mod tests {
             assert_eq!(read(&mut ByteReader::new(&[0xff; 10])), None, "more than 64 bits");
             assert_eq!(read(&mut ByteReader::new(&[0xff; 9])), None, "no final byte");
         }
+    }
+
+    #[test]
+    fn varints_of_every_length_match_those_of_postcard() {
+        for value in (0..64).flat_map(|shift| [1, u64::MAX, 0x9e37_79b9_7f4a_7c15].map(|bits| bits >> shift))
+        {
+            let mut bytes = Vec::new();
+            put_varint(&mut bytes, value);
+            assert_eq!(bytes, postcard::to_allocvec(&value).unwrap());
+            bytes.extend([1; 9]);
+            let mut reader = ByteReader::new(&bytes);
+            assert_eq!((reader.canonical_varint(), reader.rest()), (Some(value), &[1; 9][..]));
+        }
+        let padded = [0x81, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0];
+        assert_eq!(ByteReader::new(&padded).canonical_varint(), None);
     }
 
     #[test]

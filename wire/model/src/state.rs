@@ -17,6 +17,7 @@
 //! Source: Preguiça et al., "Dotted Version Vectors" (2010). Versions are keyed by request ID, so that a
 //! retry does not create a sibling. In a linearizable keyspace, the state is a [`register`] instead.
 //! Counters and collections add *cells* to the versions: see [`KeyState::update`] and [`KeyState::view`].
+//! The context forgets the authors that it no longer needs: see [`KeyState::prune_context`].
 //! An expired version loses its bytes and becomes a *stub*: see [`KeyState::shrink`].
 //!
 //! Invariants: I-1 (a dot belongs to one request), I-2 (the context covers only live or superseded writes),
@@ -29,6 +30,7 @@ mod limits;
 mod merge;
 mod mint;
 mod outline;
+mod pruning;
 pub mod register;
 mod stubs;
 mod superseded;

@@ -104,7 +104,7 @@ impl KeyOperation {
             shard.append_encoded(key, StateSummary::of_outline(key, &outline), sent, stored, out);
             return Ok(StoreOutcome::Merged);
         }
-        let merged = merge(stored, sent, shard.minter, is_linearizable, due_by_ms, out)?;
+        let merged = merge(shard, stored, sent, is_linearizable, due_by_ms, out)?;
         if let Some((state, bytes)) = merged.changed {
             shard.append(key, &state, &bytes, stored, out);
         }

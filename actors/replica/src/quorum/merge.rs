@@ -7,7 +7,7 @@
 //! in a value table. If the merge needs them, it fails with `NeedsValues`, and runs again once they are read.
 
 use super::operation::{OperationError, complete, updated};
-use crate::shard::{Minter, StoredState};
+use crate::shard::{Minter, Shard, StoredState};
 use anser_machine::{Count, Outbox};
 use anser_model::state::{MergeOutcome, Outline};
 use anser_model::{Hlc, KeyState};
@@ -41,9 +41,9 @@ pub(super) struct Merged {
 
 /// Merges `sent` into the stored state.
 pub(super) fn merge(
+    shard: &Shard,
     stored: &StoredState,
     sent: &Bytes,
-    minter: Minter,
     is_linearizable: bool,
     due_by_ms: Option<u64>,
     out: &mut Outbox,
@@ -54,9 +54,10 @@ pub(super) fn merge(
         return Ok(Merged::default());
     }
     let shrink = |state: &mut KeyState| due_by_ms.is_some_and(|ms| state.shrink(ms));
-    let mut other = decode_sent(sent, minter, is_linearizable)?;
+    let mut other = decode_sent(sent, shard.minter, is_linearizable)?;
     if stored.entry.is_none() {
-        let encoded = if shrink(&mut other) { other.encode() } else { sent.clone() };
+        let is_pruned = shard.forget_authors(&mut other);
+        let encoded = if shrink(&mut other) || is_pruned { other.encode() } else { sent.clone() };
         let changed = (other != KeyState::default()).then_some((other, encoded));
         return Ok(Merged { changed, ..Merged::default() });
     }
@@ -65,7 +66,7 @@ pub(super) fn merge(
         complete(stored)?;
     }
     // Shrinking follows the merge, since either side may hold a renewal of the other's value.
-    let (state, (stored_newest, merged, is_shrunk)) =
+    let (mut state, (stored_newest, merged, is_shrunk)) =
         updated(stored, |state| (state.newest(), state.merge(&other), shrink(state)))?;
     let unchanged = Merged { changed: None, stored_newest, sent_newest: other.newest() };
     // The empty values of a head differ from the sent ones, which is no clash.
@@ -75,10 +76,12 @@ pub(super) fn merge(
     if !merged.changed && !is_shrunk {
         return Ok(unchanged);
     }
+    let is_pruned = shard.forget_authors(&mut state);
     // Usually the sender had seen the whole stored state, and its encoding can be reused.
     let encoded = if state == other { sent.clone() } else { state.encode() };
-    let is_stub_again = is_shrunk && current == Some(&encoded);
-    Ok(Merged { changed: (!is_stub_again).then_some((state, encoded)), ..unchanged })
+    // The sender may have had nothing new but expired bytes or forgotten authors.
+    let is_same_again = (is_shrunk || is_pruned) && current == Some(&encoded);
+    Ok(Merged { changed: (!is_same_again).then_some((state, encoded)), ..unchanged })
 }
 
 /// Decodes a state from another node, and checks that this shard may merge it.

@@ -19,6 +19,7 @@
 use super::operation::{OperationError, complete, decode_metadata, newest, updated};
 use crate::shard::{Minter, Shard, StoredState};
 use anser_machine::Now;
+use anser_model::context::next_counter;
 use anser_model::state::{MintError, Minted, SIBLING_BYTES_MAX, Stamp, Supersedes, Write, body_bytes};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
@@ -35,11 +36,10 @@ pub(super) fn mint(
         // The limit on siblings depends on the size of each value.
         complete(stored)?;
     }
-    let (state, minted) = updated(stored, |state| add_version(shard, now, state, write))?;
-    if minted? == Minted::Known {
-        return Ok(None);
-    }
-    shard.minter.counter += 1;
+    let (mut state, minted) = updated(stored, |state| add_version(shard, now, state, write))?;
+    let Minted::New(dot) = minted? else { return Ok(None) };
+    shard.minter.counter = dot.counter;
+    shard.forget_authors(&mut state);
     Ok(Some(state))
 }
 
@@ -100,7 +100,7 @@ fn add_version(
     if token_counter.max(state.context().get(&author)) > counter {
         return Err(OperationError::DuplicateInstance);
     }
-    let minted = state.mint(author, counter.saturating_add(1), write);
+    let minted = state.mint(author, next_counter(counter, write.issued), write);
     minted.map_err(|MintError::TooManySiblings| Refusal::TooManySiblings.into())
 }
 

@@ -34,6 +34,12 @@ impl StateSummary {
 }
 
 impl Shard {
+    /// Removes the context entries that a state no longer needs, and returns whether there were any.
+    #[inline]
+    pub fn forget_authors(&self, state: &mut KeyState) -> bool {
+        self.config.limits.forgets_authors && state.prune_context()
+    }
+
     /// Writes a key's new state, which has this encoding, and updates `stored` to match.
     pub fn append(
         &mut self,

@@ -76,7 +76,8 @@ fn corrupt_sstable_opens_a_hole_and_changes_instance_id() {
     // The new instance ID starts a new counter.
     let minted = bench.minted("new", write(9, "b", Supersedes::Present)).1;
     let minted = KeyState::decode(&minted).unwrap();
-    assert_eq!(minted.context().get(&DotAuthor { node: member(1).node, life: instance.next() }), 1);
+    let author = DotAuthor { node: member(1).node, life: instance.next() };
+    assert_eq!(minted.context().get(&author), TIMED_COUNTER_MIN + 1);
 }
 
 #[test]

@@ -170,7 +170,8 @@ fn roomy() -> Bench {
 /// Puts large values, or deletes them, under the keys with these numbers.
 fn write_keys(bench: &mut Bench, numbers: impl Iterator<Item = u64>, is_delete: bool) {
     for number in numbers {
-        let seq = bench.replica.shard.minter.counter + 1;
+        let counter = bench.replica.shard.minter.counter + 1;
+        let seq = counter - TIMED_COUNTER_MIN;
         let write = match is_delete {
             true => delete(seq, Supersedes::Present),
             false => write(seq, &"v".repeat(VALUE_BYTES), Supersedes::Present),
@@ -184,7 +185,7 @@ fn write_keys(bench: &mut Bench, numbers: impl Iterator<Item = u64>, is_delete: 
         bench.ask(Header { deadline: Tick(u64::MAX), ..Header::default() }, request);
         bench.serve_disk();
         bench.sync();
-        assert_eq!(bench.replica.shard.minter.counter, seq, "the write was refused");
+        assert_eq!(bench.replica.shard.minter.counter, counter, "the write was refused");
     }
 }
 

@@ -57,7 +57,7 @@ fn a_disk_that_fails_in_recovery_leaves_the_shard_stopped() {
 #[test]
 fn an_unknown_dot_with_the_own_instance_id_stops_the_shard() {
     let mut ahead = KeyState::default();
-    ahead.mint(actor(1, 1), 2, &write(9, "clone's", Supersedes::Nothing)).unwrap();
+    ahead.mint(actor(1, 1), TIMED_COUNTER_MIN + 2, &write(9, "clone's", Supersedes::Nothing)).unwrap();
     let not_serving = refused(Refusal::NotServing);
 
     let mut bench = Bench::new();

@@ -1,14 +1,17 @@
 //! I-2: a key state's context covers only writes that are live in that state or have been superseded.
 //!
-//! I-2, as far as one replica shows it: the causal context of a stored key never shrinks, even across
-//! crashes. A shrinking context would let a superseded version return.
+//! I-2, as far as one replica shows it: a stored key never ceases to cover a dot, even across crashes. That
+//! would let a superseded version return. Its context loses only entries that the watermark stands for.
 
-use anser_model::KeyState;
+use crate::oracle::Oracle;
+use anser_model::{Dot, KeyState};
 
 /// Checks two consecutive states of a key on one replica.
-pub(crate) fn check(before: &KeyState, after: &KeyState) -> Result<(), String> {
-    if after.context().covers(before.context()) {
+pub(crate) fn check(oracle: &Oracle, before: &KeyState, after: &KeyState) -> Result<(), String> {
+    let mut dots = before.context().entries().iter().map(|&(actor, counter)| Dot { actor, counter });
+    if before.watermark() <= after.watermark() && dots.all(|dot| oracle.accounts_for(after, &dot)) {
         return Ok(());
     }
-    Err(format!("a replica stored context {:?} after context {:?}", after.context(), before.context()))
+    let [before, after] = [before, after].map(|state| (state.context(), state.watermark()));
+    Err(format!("a replica stored the context and watermark {after:?} after {before:?}"))
 }

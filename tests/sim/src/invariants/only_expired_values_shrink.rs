@@ -24,6 +24,9 @@ pub(crate) fn check(node: usize, shrunk: &KeyState, expected: &Expected) -> Resu
 pub(crate) fn check_reversible(before: &KeyState, shrunk: &KeyState) -> Result<(), String> {
     let mut merged = shrunk.clone();
     merged.merge(before);
+    let mut shrunk = shrunk.clone();
+    merged.prune_context();
+    shrunk.prune_context();
     if merged.has_value() && merged.digest() != shrunk.digest() && merged.context() == shrunk.context() {
         return Ok(());
     }

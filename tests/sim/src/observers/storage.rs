@@ -2,11 +2,11 @@
 
 use super::types::writers;
 use super::unflushed::UnflushedLog;
-use super::{Observers, View, consensus, feeds};
+use super::{Observers, View, consensus, contexts, feeds};
 use crate::actor::{Actor, SHARDS};
 use crate::disk::{FIRST_SHARD, shard_of};
 use crate::invariants::{
-    contexts_grow, dots_are_unique, failed_disks_stop_shards, failed_writes_are_absent, gc_keeps_live_values,
+    dots_are_unique, failed_disks_stop_shards, failed_writes_are_absent, gc_keeps_live_values,
     gc_never_resurrects, hints_are_delivered, minters_know_earlier_dots, mints_supersede_their_context,
     short_id, superseded_ids_need_context, supersession_is_acyclic, synced_log_is_recovered,
 };
@@ -69,7 +69,7 @@ impl Observers {
         if *after == KeyState::default() && *before != *after {
             observe_gc(view, n, slot, &before);
         } else {
-            view.recorder.verify(Invariant::ContextsGrow, contexts_grow::check(&before, &after));
+            contexts::observe_append(view, n, &before, &after, &mints);
             view.recorder.verify(
                 Invariant::SupersededIdsNeedContext,
                 superseded_ids_need_context::check(view.oracle, &before, &after),

@@ -119,6 +119,8 @@ pub(crate) struct KeyHistory {
     pub(super) last: Option<(Bytes, Rc<KeyState>)>,
     /// The last dot minted by each replica instance.
     pub(super) last_minted: HashMap<DotAuthor, Dot>,
+    /// The dots that were minted with timed counters.
+    pub(super) timed_dots: Context,
     /// Whether some replica has collected a tombstone of this key.
     pub(super) collected: bool,
 }

@@ -5,10 +5,13 @@ use anser_model::state::{SUPERSEDED_MAX, Supersedes};
 use anser_model::{Context, Token};
 
 impl Oracle {
-    /// Decodes a token into its dots and request ID hashes.
+    /// Decodes a token into its dots, including the forgotten ones, and its request ID hashes.
     pub fn open(&self, slot: usize, token: &str) -> Result<(Context, Vec<u64>), String> {
         match self.decode_token(slot, token)? {
-            Supersedes::Token { context, rids, .. } => Ok((context, rids)),
+            Supersedes::Token { mut context, rids, clocks } => {
+                self.restore_context(slot, &mut context, clocks.watermark);
+                Ok((context, rids))
+            }
             Supersedes::Present | Supersedes::Nothing | Supersedes::Older | Supersedes::Ordered => {
                 Err("a context token without a context".into())
             }

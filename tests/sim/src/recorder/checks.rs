@@ -33,6 +33,7 @@ names! {
         SessionsAreMonotonic = "sessions_are_monotonic",
         QuorumsIntersect = "quorums_intersect",
         ContextsGrow = "contexts_grow",
+        ContextsForgetAuthors = "contexts_forget_authors",
         SupersessionIsAcyclic = "supersession_is_acyclic",
         SupersededStaysHidden = "superseded_stays_hidden",
         GcNeverResurrects = "gc_never_resurrects",

@@ -148,6 +148,7 @@ names! {
         BadClock = "a write's timestamp was too far ahead",
         ClockBehind = "a write's timestamp was behind the version it had to supersede",
         Overtaken = "a write was superseded before it was minted",
+        ContextPruned = "a context forgot an author below its watermark",
         MissedSuperseded = "a write superseded a version that its minter had missed",
         PeerDead = "a node marked a peer dead",
         StutterReported = "a node reported that it stutters",

@@ -1,13 +1,14 @@
 //! Short, stable names for nodes, replica instances, requests and contexts, and the notation for key states.
 //!
-//! The version `c1.1@n1a:1 "bread"` is the first write of client 1, with counter 1 of the first observed
-//! replica instance of node 1. After its versions, a state lists only the metadata that they do not imply.
+//! The version `c1.1@n1a:1 "bread"` is the first write of client 1, with the first dot of the first
+//! observed replica instance of node 1. After its versions, a state lists only the metadata that they do not
+//! imply.
 
 use crate::cluster::Cluster;
 use anser_model::state::register::Ballot;
 use anser_model::types::operation::Revision;
-use anser_model::{Context, Dot, Hlc, InstanceId, KeyState, NodeId, RequestId, VersionBody};
-use std::collections::BTreeMap;
+use anser_model::{Context, Dot, DotAuthor, Hlc, InstanceId, KeyState, NodeId, RequestId, VersionBody};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Longer values are shown by their length.
 const VALUE_SHOWN_MAX: usize = 24;
@@ -19,6 +20,8 @@ pub(super) struct Names {
     order: Vec<usize>,
     ids: Vec<NodeId>,
     instances: BTreeMap<usize, Vec<InstanceId>>,
+    /// The counters of each author's dots. They follow timestamps, and so are shown by their rank.
+    counters: BTreeMap<DotAuthor, BTreeSet<u64>>,
     requests: BTreeMap<RequestId, String>,
     hashes: BTreeMap<u64, String>,
     tokens: Vec<String>,
@@ -103,7 +106,12 @@ impl Names {
     }
 
     fn dot(&mut self, dot: &Dot) -> String {
-        format!("{}:{}", self.actor(&dot.actor.node, dot.actor.life), dot.counter)
+        format!("{}:{}", self.actor(&dot.actor.node, dot.actor.life), self.rank(dot))
+    }
+
+    /// The number of an author's observed dots up to this one.
+    fn rank(&self, dot: &Dot) -> usize {
+        self.counters.get(&dot.actor).map_or(0, |counters| counters.range(..=dot.counter).count())
     }
 
     /// Formats an encoded key state.
@@ -128,6 +136,9 @@ impl Names {
         let mut versions = Vec::new();
         let mut all_dots = Vec::new();
         for (rid, version) in state.live() {
+            for dot in &version.dots {
+                self.counters.entry(dot.actor).or_default().insert(dot.counter);
+            }
             let dots: Vec<String> = version.dots.iter().map(|dot| self.dot(dot)).collect();
             version.dots.iter().for_each(|dot| implied.insert(dot));
             versions.push(format!("{}@{} {}", self.request(rid), dots.join("+"), content(version)));
@@ -136,7 +147,9 @@ impl Names {
         let dots = if all_dots.is_empty() { "nothing".to_owned() } else { all_dots.join(" ") };
         self.digests.insert(state.digest(), dots);
         let seen = state.context().entries().iter().filter(|(actor, counter)| implied.get(actor) != *counter);
-        let seen: Vec<_> = seen.map(|(actor, counter)| Dot { actor: *actor, counter: *counter }).collect();
+        let seen = seen.map(|(actor, counter)| Dot { actor: *actor, counter: *counter });
+        // A receipt's context ends just before an unseen sibling, which may be its author's first dot.
+        let seen: Vec<Dot> = seen.filter(|dot| self.rank(dot) > 0).collect();
         let seen: Vec<String> = seen.iter().map(|dot| self.dot(dot)).collect();
         let mut settled: Vec<String> = state
             .superseded()

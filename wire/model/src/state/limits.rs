@@ -21,7 +21,10 @@ impl KeyState {
             Supersedes::Present | Supersedes::Older | Supersedes::Ordered => {
                 stamp < Stamp { issued: version.issued, rid: *rid }
             }
-            Supersedes::Token { .. } => !seen.covers(rid.hash64(), version),
+            // A pruned context covers the older versions only through its watermark.
+            Supersedes::Token { clocks, .. } => {
+                clocks.watermark <= version.issued && !seen.covers(rid.hash64(), version)
+            }
         });
         remaining.clone().count() < SIBLINGS_MAX
             && total_bytes(remaining) + added <= SIBLING_BYTES_MAX.max(present)

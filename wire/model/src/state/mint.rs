@@ -10,6 +10,7 @@
 //! the write's token and its own dot).
 
 use super::{KeyState, MintError, Minted, Stamp, Supersedes, Version, Write};
+use crate::context::is_counter_before;
 use crate::id::{Dot, DotAuthor, RequestId};
 use alloc::vec::Vec;
 
@@ -36,7 +37,7 @@ impl KeyState {
     /// # Panics
     /// If the context already contains the dot, or `counter` is 0. The author then no longer belongs to this
     /// replica alone, and the next merge would lose the version. The replica must switch to a new instance
-    /// ID.
+    /// ID. Also if a timed `counter` is below the write's timestamp: see [`crate::context::next_counter`].
     pub fn mint(&mut self, actor: DotAuthor, counter: u64, write: &Write) -> Result<Minted, MintError> {
         if self.has_seen(&write.rid, write.issued) {
             return Ok(Minted::Known);
@@ -68,6 +69,7 @@ impl KeyState {
     /// Adds a version with a new dot.
     pub(super) fn add_version(&mut self, rid: RequestId, dot: Dot, version: Version) {
         assert!(!self.context.contains(&dot), "dot {dot} was minted before: the instance ID is not unique");
+        assert!(!is_counter_before(dot.counter, version.issued), "dot {dot} is below its timestamp");
         self.context.insert(&dot);
         if let Err(at) = self.find(&rid) {
             self.live.insert(at, (rid, version));

@@ -8,7 +8,7 @@
 
 use super::codec::{FLAG_EXPIRES, FLAG_TOMBSTONE, KIND, KIND_WITH_WATERMARK};
 use super::{DIGEST_VERSION, DOT_HASH_BYTES, Stamp, dot_hash_input};
-use crate::context::{ENTRY_BYTES_MIN, read_entry};
+use crate::context::{ENTRY_BYTES_MIN, is_counter_before, read_entry};
 use crate::encoding::ByteReader;
 use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, RequestId};
@@ -89,16 +89,17 @@ impl<'a> Outline<'a> {
         self.context.clone().find(|last| last.actor == *author).map_or(0, |last| last.counter)
     }
 
-    /// Whether merging this state into an older one certainly changes that into this state. It is so after
-    /// a blind write that has seen the key's only version.
+    /// Whether merging this state into an older one certainly changes that into this state, apart from
+    /// context entries that [pruning](super::KeyState::prune_context) removes. It is so after most blind writes.
     pub fn replaces(&self, older: &Outline<'_>) -> bool {
         // Both contexts are sorted, so one pass pairs their entries.
         let mut context = self.context.clone();
         let is_superseded = |last: Dot| {
-            let own = context.find(|own| own.actor == last.actor);
             // The older context must not have seen the new version, or the merge would drop that version.
             let has_seen_version = last.actor == self.dot.actor && last.counter >= self.dot.counter;
-            own.is_some_and(|own| own.counter >= last.counter) && !has_seen_version
+            let is_kept_or_redundant = is_counter_before(last.counter, self.stamp.issued)
+                || context.find(|own| own.actor == last.actor).is_some_and(|own| own.counter >= last.counter);
+            is_kept_or_redundant && !has_seen_version
         };
         self.is_watermark
             && older.stamp < self.stamp

@@ -58,9 +58,9 @@ fn plain_strings_and_puts_share_the_counter_of_dots() {
         returns_old: false,
     };
     let state = bench.update("k", &[Command::String(set)]);
-    assert_eq!((state.context().get(&actor(1, 1)), bench.writer("k")), (1, None));
+    assert_eq!((state.context().get(&actor(1, 1)), bench.writer("k")), (TIMED_COUNTER_MIN + 1, None));
     let (_, put) = bench.minted("other", write(1, "b", Supersedes::Nothing));
-    assert_eq!(decoded(&put).context().get(&actor(1, 1)), 2);
+    assert_eq!(decoded(&put).context().get(&actor(1, 1)), TIMED_COUNTER_MIN + 2);
 }
 
 #[test]

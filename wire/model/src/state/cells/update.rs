@@ -5,6 +5,7 @@
 
 use super::changes::{CellChanges, CellEnvironment};
 use super::{CellDot, Cells, Deadline, Total, number};
+use crate::context::next_counter;
 use crate::hlc::Hlc;
 use crate::id::{Dot, DotAuthor, InstanceId, RequestId};
 use crate::state::{KeyState, Stamp, Version, VersionBody};
@@ -349,7 +350,7 @@ impl<'a> CellUpdate<'a> {
                 counter: self.stamp.0.max(self.state.context.get(&actor).saturating_add(1)),
             };
         }
-        self.counter = self.counter.saturating_add(1);
+        self.counter = next_counter(self.counter, self.stamp);
         Dot { actor: author, counter: self.counter }
     }
 
