@@ -107,8 +107,8 @@ pub enum Fact {
         shard: u32,
         /// The roots of the serving replicas.
         roots: Arc<TreeRoots>,
-        /// The earliest Unix time, in milliseconds, at which a candidate for tombstone GC was deleted or
-        /// expires. `None` without candidates.
+        /// The earliest Unix time, in milliseconds, at which a candidate for tombstone GC was deleted,
+        /// expires or got too long a context. `None` without candidates.
         dead_from_ms: Option<u64>,
     },
     /// The hints that a shard stores changed. Changes are coalesced.

@@ -62,6 +62,8 @@ pub struct ShardLimits {
     /// Whether dots have timed counters, and contexts forget authors. Only the simulator turns it off, for
     /// the nodes of release 0.6.0.
     pub forgets_authors: bool,
+    /// Tombstone GC trims a context that has more old entries of authors without a live version.
+    pub stale_authors_max: usize,
 }
 
 impl Default for ShardLimits {
@@ -79,6 +81,8 @@ impl Default for ShardLimits {
             separation: Separation::default(),
             paging: PageSizes::default(),
             forgets_authors: true,
+            // Nine replicas that take turns need no trim.
+            stale_authors_max: 8,
         }
     }
 }

@@ -293,6 +293,7 @@ impl Replica {
                 shard.disk_space.is_reported = version.supports(Capability::SpaceReports);
                 shard.reports_hidden_writes = version.supports(Capability::HiddenWrites);
                 shard.reports_resume_points = version.supports(Capability::ResumePoints);
+                shard.contexts.may_trim = version.supports(Capability::ContextTrims);
                 shard.stores_acceptances = version.supports(Capability::StoredAcceptances);
                 shard.may_extend_pages = version.supports(Capability::PageExtensions);
             }

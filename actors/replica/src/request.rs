@@ -13,7 +13,7 @@ use crate::feed::lookups::{BatchedLookups, LookupRequest, LookupTarget};
 use crate::feed::polls::ShardPolls;
 use crate::queries::held::HeldOperations;
 use crate::queries::pins;
-use crate::quorum::execution::{StoreOutcome, erase};
+use crate::quorum::execution::{StoreOutcome, erase, trim};
 use crate::quorum::fetches::Fetches;
 use crate::quorum::hints::Hints;
 use crate::quorum::merkle_nodes;
@@ -80,6 +80,7 @@ impl ShardRequests {
             ReplicaRequest::StoreState { place, key, state } => (place, key, KeyAction::Store(state)),
             ReplicaRequest::ReadState { place, key, want } => (place, key, KeyAction::Read(want)),
             ReplicaRequest::PurgeState { place, key, state } => (place, key, KeyAction::Erase(state)),
+            ReplicaRequest::TrimContext { place, key, extinct } => (place, key, KeyAction::Trim(extinct)),
             ReplicaRequest::Register(request) => match request.action {
                 RegisterAction::Confirm { owner } => {
                     return consensus::confirm(shard, &requester, &request, owner, out);
@@ -258,6 +259,11 @@ fn apply(
         }
         KeyAction::Erase(dead) => {
             erase(shard, now, dead, key, stored, out)?;
+            operation.acknowledge(shard, stored, out);
+            Ok(())
+        }
+        KeyAction::Trim(extinct) => {
+            trim(shard, extinct, key, stored, out)?;
             operation.acknowledge(shard, stored, out);
             Ok(())
         }

@@ -10,6 +10,7 @@
 mod acks;
 mod append;
 pub(crate) mod assignment;
+mod contexts;
 pub(crate) mod damage;
 pub(crate) mod disk_space;
 mod drops;
@@ -42,6 +43,7 @@ use anser_storage::{Engine, Stored};
 pub(crate) use append::StateSummary;
 use assignment::ShardAssignment;
 use bytes::Bytes;
+use contexts::LongContexts;
 use damage::bad_blocks::BadBlocks;
 use disk_space::{ShardSpace, SpaceEffect};
 use early_flush::EarlyFlush;
@@ -155,6 +157,7 @@ pub(crate) struct Shard {
     /// Whether every member can decode the extensions of paged collections.
     pub may_extend_pages: bool,
     pub tombstones: TombstoneIndex,
+    pub contexts: LongContexts,
     /// Until then the shard refuses new runs of tombstone GC, on behalf of a large transaction (I-380).
     pub gc_delayed_until: Tick,
     /// See [`anser_machine::ClockOffsets::confirmed_base_ms`].
@@ -190,6 +193,7 @@ impl Shard {
             stores_acceptances: false,
             may_extend_pages: false,
             tombstones: TombstoneIndex::default(),
+            contexts: LongContexts::default(),
             gc_delayed_until: Tick(0),
             confirmed_base_ms: None,
             dead_spans: DeadSpans::default(),

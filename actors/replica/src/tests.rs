@@ -1,6 +1,7 @@
 //! The test harness: drives one shard and a fake disk, one event at a time.
 
 mod answers;
+mod contexts;
 mod corruption;
 mod crash;
 mod dead_spans;

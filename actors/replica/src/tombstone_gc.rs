@@ -15,6 +15,14 @@
 //!
 //! A state with cells is erased only if nothing is left of them but spent shares (I-44). Any other dead one
 //! is first purged by an update on all replicas. A later run erases it.
+//!
+//! A key with a long context passes through the same stages, but loses only its stale context entries.
+//!
+//! Invariant (I-622): no version that a trimmed entry covers exists, or can arrive. Every replica has stored
+//! a state that supersedes those versions, and the second fence has ruled out hints and older messages.
+//!
+//! Not a watermark below the oldest live version, since a version can be in flight from a replica that has
+//! lost its disk since. No replica would report that version, and the watermark would destroy it.
 
 mod preparation;
 mod run;
@@ -37,7 +45,7 @@ use anser_proto::replicate::{ReadMode, ReplicaReply, ReplicaRequest};
 use anser_proto::{Body, OpId, Refusal, Role, Tick};
 use anser_storage::StoreKey;
 use bytes::Bytes;
-use run::{Candidate, GcStage, REPLY_TIMEOUT_MS, ShardGcRun};
+use run::{Candidate, GcStage, GcTarget, REPLY_TIMEOUT_MS, ShardGcRun};
 use scan::TombstoneScan;
 use walk::ExpiryWalk;
 
@@ -165,7 +173,7 @@ impl ShardGc {
                 GcStage::Replicate(_) => {
                     // A run may end before its last candidate. The next continues from here, so that keys
                     // which a replica refuses cannot keep GC from the others.
-                    shard.tombstones.set_cursor(&key.store_key);
+                    key.target.index_mut(shard).set_cursor(&key.store_key);
                     let place = key.place(shard.gc_generation());
                     // The index has no states. The shard asks itself by message, since the lookup may need a
                     // block. `on_reply` continues with the key.
@@ -204,7 +212,11 @@ impl ShardGc {
             ) => {
                 let Some(key) = self.run.key_being_read(op) else { return };
                 // The key may have been written since it was indexed, so its current state decides.
-                if is_collectable(shard, now, &state, floor) {
+                let is_due = match key.target {
+                    GcTarget::Key => is_collectable(shard, now, &state, floor),
+                    GcTarget::Context => trim_from_ms(shard, &state).is_some_and(|ms| ms <= floor.ms()),
+                };
+                if is_due {
                     // Every replica must have the tombstone before any erases it. One that had missed the
                     // delete would otherwise bring the value back.
                     let place = key.place(gc_generation);
@@ -212,6 +224,10 @@ impl ShardGc {
                         ReplicaRequest::StoreState { place, key: key.key.clone(), state: state.clone() };
                     send(shard, now, op, key.tree, key.replicas.iter().copied(), &store, out);
                     self.run.await_replicas(op, state);
+                } else if key.target == GcTarget::Context {
+                    // A write has indexed the key again if it needs a later trim.
+                    shard.contexts.candidates.remove_revision(&key.store_key, key.revision);
+                    self.run.skip(op);
                 } else if let Ok(dead) = KeyState::decode_without_values(&state)
                     && is_dead(&dead, floor.ms())
                     && let Some(request) = preparation::of(shard, key.tree.keyspace, &key.key, &dead)
@@ -267,23 +283,32 @@ impl ShardGc {
     }
 }
 
-/// Selects the next keys that were dead at `floor` and that this shard is responsible for.
+/// Selects the next keys that this shard is responsible for, and that were dead or needed a trim at `floor`.
 fn select_candidates(shard: &Shard, floor: Hlc, takes_overdue: bool) -> Vec<Candidate> {
-    let dead = shard.tombstones.dead_keys(floor.ms());
-    dead.filter_map(|key| candidate(shard, key, floor, takes_overdue)).take(RUN_KEYS_MAX).collect()
+    let select = |target: GcTarget| {
+        let due = target.index(shard).dead_keys(floor.ms());
+        due.filter_map(move |key| candidate(shard, target, key, floor, takes_overdue))
+    };
+    select(GcTarget::Key).chain(select(GcTarget::Context)).take(RUN_KEYS_MAX).collect()
 }
 
 /// A key is collected by its first replica. Any other replica collects it if it is long overdue, since that
 /// replica may have missed the erasure. A fallback node never collects.
-fn candidate(shard: &Shard, store_key: StoreKey, floor: Hlc, takes_overdue: bool) -> Option<Candidate> {
-    let entry = shard.tombstones.get(&store_key)?;
+fn candidate(
+    shard: &Shard,
+    target: GcTarget,
+    store_key: StoreKey,
+    floor: Hlc,
+    takes_overdue: bool,
+) -> Option<Candidate> {
+    let entry = target.index(shard).get(&store_key)?;
     let (partition, keyspace, key) = store_key.parts()?;
     let tree = TreeId { partition, keyspace };
     let replicas = shard.assignment.as_ref()?.replicas(keyspace, partition);
     let rank = replicas.iter().position(|node| *node == shard.node())?;
     let is_overdue = takes_overdue && entry.dead_from_ms.saturating_add(overdue_ms(shard)) <= floor.ms();
     let is_responsible = (rank == 0 || is_overdue) && shard.status.serves_tree(tree);
-    is_responsible.then_some(Candidate { tree, key, store_key, revision: entry.revision, replicas })
+    is_responsible.then_some(Candidate { target, tree, key, store_key, revision: entry.revision, replicas })
 }
 
 /// How long the other replicas leave a key to the first.
@@ -299,6 +324,10 @@ fn is_collectable(shard: &Shard, now: Now, state: &Bytes, floor: Hlc) -> bool {
         None if state.is_empty() || state.needs_purge() => false,
         None => state.newest() <= floor && is_dead(&state, slowest_clock_ms),
     })
+}
+
+fn trim_from_ms(shard: &Shard, state: &Bytes) -> Option<u64> {
+    shard.trim_from_ms(&KeyState::decode_without_values(state).ok()?)
 }
 
 fn send(

@@ -64,7 +64,7 @@ impl UpdateStep<'_> {
             if let Some(due_by_ms) = shard.due_by_ms(now) {
                 state.shrink(due_by_ms);
             }
-            shard.forget_authors(&mut state);
+            shard.forget_authors(key, &mut state);
             shard.append(key, &state, &state.encode(), stored, out);
         }
         let warning = LargeCollection::warning(

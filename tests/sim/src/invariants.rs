@@ -116,6 +116,7 @@ pub(crate) mod transactions_are_atomic;
 pub(crate) mod transactions_are_serializable;
 pub(crate) mod transactions_finish;
 pub(crate) mod trees_are_complete;
+pub(crate) mod trimmed_versions_are_extinct;
 pub(crate) mod unused_pages_are_deleted;
 pub(crate) mod updates_execute_once;
 pub(crate) mod updates_survive;

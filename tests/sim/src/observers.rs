@@ -130,6 +130,7 @@ impl Observers {
             view.recorder.sometimes(Situation::ReadWhenFull);
         }
         observe_listing(view, n, envelope);
+        contexts::observe_sent(view, envelope);
         observe_stale_replica(view, n, envelope);
         if actor == MEMBERSHIP && envelope.to.role == Role::Membership {
             self.gossip.observe(view, n, envelope);

@@ -173,6 +173,7 @@ impl Oracle {
                     last: None,
                     last_minted: HashMap::new(),
                     timed_dots: Context::default(),
+                    extinct: Context::default(),
                     collected: false,
                 });
             }
@@ -426,7 +427,7 @@ impl Oracle {
                     self.writes[*gone].superseded_by_context |= !by_timestamp;
                 }
                 let last = self.slots[slot].last_minted.insert(dot.actor, *dot);
-                let forgot = last.filter(|last| !self.accounts_for(&before, last));
+                let forgot = last.filter(|last| !self.accounts_for(slot, &before, last));
                 if dot.counter >= TIMED_COUNTER_MIN {
                     self.slots[slot].timed_dots.insert(dot);
                 }
@@ -484,6 +485,7 @@ impl Oracle {
             return mark.is_covered_by(state, written.issued);
         }
         written.dots.iter().any(|dot| state.context().contains(dot))
+            || self.is_extinct(write)
             || state.has_seen(&written.rid, written.issued)
     }
 }

@@ -137,6 +137,8 @@ pub(crate) fn bounds(rng: &mut SimRng, profile: &Profile) -> ActorLimits {
             // Any value counts as large, but a flush of few values keeps them inline.
             separation: anser_machine::Separation { inline_bytes_max: 0, table_bytes_min: 300 },
             retry_window_ms: if has_gc { RETRY_WINDOW_MS } else { usual.retry_window_ms },
+            // Few runs restart often enough for the usual limit.
+            stale_authors_max: if has_gc && !narrow { 1 } else { usual.stale_authors_max },
             wan_bytes_per_second: if narrow { std::num::NonZeroU64::new(20_000) } else { None },
             ..usual
         },

@@ -19,7 +19,7 @@ use crate::types::update::{AdoptMint, Applied, ApplyCommands};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use anser_model::state::{Write, body_bytes};
-use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, PartitionId};
+use anser_model::{Context, GcGeneration, Hlc, Key, KeyspaceId, PartitionId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -147,6 +147,15 @@ pub enum ReplicaRequest {
     ListChanges(Box<ListChanges>),
     /// Reads single keys for a change feed. Reply: as to `ListChanges`.
     LookUpChanges(Box<LookUpChanges>),
+    /// Removes entries from a key's context, for tombstone GC. Reply: `Durable`.
+    TrimContext {
+        /// The key's location.
+        place: KeyLocation,
+        /// The key to trim.
+        key: Key,
+        /// The entries to remove. No copy of a version that they cover is left.
+        extinct: Context,
+    },
 }
 
 /// A request for the next page of the keys that a replica has lost.
@@ -342,6 +351,7 @@ impl ReplicaRequest {
             | ReplicaRequest::MintRemote { place, .. }
             | ReplicaRequest::StoreState { place, .. }
             | ReplicaRequest::PurgeState { place, .. }
+            | ReplicaRequest::TrimContext { place, .. }
             | ReplicaRequest::ReadState { place, .. } => place.partition,
             ReplicaRequest::ReadPage { partition, .. }
             | ReplicaRequest::ReadNodes { partition, .. }
@@ -369,6 +379,9 @@ impl ReplicaRequest {
             | ReplicaRequest::MintRemote { key, write, .. } => key.as_bytes().len() + body_bytes(&write.body),
             ReplicaRequest::StoreState { key, state, .. } | ReplicaRequest::PurgeState { key, state, .. } => {
                 key.as_bytes().len() + state.len()
+            }
+            ReplicaRequest::TrimContext { key, extinct, .. } => {
+                key.as_bytes().len() + size_of_val(extinct.entries())
             }
             ReplicaRequest::ReadState { key, .. } => key.as_bytes().len(),
             ReplicaRequest::ReadPage { after, .. } => after.as_ref().map_or(0, PageKey::bytes),

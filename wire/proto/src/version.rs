@@ -97,6 +97,8 @@ pub enum Capability {
     DeadMemberReports,
     /// [`ReplicaReply::ListedWithResume`](crate::replicate::ReplicaReply::ListedWithResume).
     ResumePoints,
+    /// [`ReplicaRequest::TrimContext`](crate::replicate::ReplicaRequest::TrimContext).
+    ContextTrims,
 }
 
 impl Capability {
@@ -119,6 +121,7 @@ impl Capability {
             | Capability::KeyspaceOptions
             | Capability::MessageRuns
             | Capability::ResumePoints
+            | Capability::ContextTrims
             | Capability::HiddenWrites
             | Capability::UnlockedReads
             | Capability::LargeTransactions

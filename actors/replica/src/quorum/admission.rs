@@ -80,7 +80,7 @@ pub(crate) fn admit_operation(
             return Err(Refusal::NotServing);
         }
         KeyAction::Read(_) | KeyAction::Store(_) => ring.accepts_writes(keyspace, partition) || is_fallback(),
-        KeyAction::Erase(_) => ring.accepts_writes(keyspace, partition),
+        KeyAction::Erase(_) | KeyAction::Trim(_) => ring.accepts_writes(keyspace, partition),
     };
     let (hashed_partition, position) = ring.position_of(keyspace, &operation.key);
     // A key stored under the wrong partition would never be found again.
@@ -110,7 +110,7 @@ fn check_holes(shard: &Shard, ring: &ShardAssignment, operation: &KeyOperation) 
         return Ok(());
     }
     match operation.action {
-        KeyAction::Store(_) | KeyAction::Erase(_) => Ok(()),
+        KeyAction::Store(_) | KeyAction::Erase(_) | KeyAction::Trim(_) => Ok(()),
         KeyAction::Register(_) => Err(Refusal::Lost),
         KeyAction::Mint(_) | KeyAction::Update(_) => Err(Refusal::NotServing),
         KeyAction::MintRemote { .. } | KeyAction::Adopt(_) => Err(Refusal::NotServing),

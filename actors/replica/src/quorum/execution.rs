@@ -1,4 +1,4 @@
-//! Mints, stores, reads or erases a key whose stored state has been looked up.
+//! Mints, stores, reads, erases or trims a key whose stored state has been looked up.
 //!
 //! A put mints on one replica, and stores the resulting state on the others. A get reads.
 //!
@@ -11,13 +11,15 @@
 use super::footprint;
 use super::merge::{merge, replacement};
 use super::mint::mint;
-use super::operation::{KeyOperation, OperationError, complete, decode_metadata, digest, encoded, newest};
+use super::operation::{
+    KeyOperation, OperationError, complete, decode_metadata, digest, encoded, newest, updated,
+};
 use crate::shard::disk_space::SpaceEffect;
 use crate::shard::tombstones::{is_covered, is_dead};
 use crate::shard::{Shard, StateSummary, StoredState};
 use anser_machine::{Count, Now, Outbox};
 use anser_model::state::Write;
-use anser_model::{KeyState, VersionBody};
+use anser_model::{Context, KeyState, VersionBody};
 use anser_proto::replicate::{ReadMode, ReplicaReply};
 use anser_proto::{Refusal, Role};
 use anser_storage::StoreKey;
@@ -43,7 +45,7 @@ impl KeyOperation {
         out: &mut Outbox,
     ) -> Result<(), OperationError> {
         shard.check_capacity(|| write.body == VersionBody::Tombstone)?;
-        match mint(shard, now, stored, write)? {
+        match mint(shard, now, key, stored, write)? {
             Some(state) => shard.append(key, &state, &state.encode(), stored, out),
             None => out.count(Count::RetryKnown),
         }
@@ -100,11 +102,11 @@ impl KeyOperation {
         shard.check_capacity_for(|| self.footprint(known, sent, now))?;
         let is_linearizable = shard.serving()?.is_linearizable(self.place.keyspace);
         let due_by_ms = shard.due_by_ms(now);
-        if !is_linearizable && let Some(outline) = replacement(stored, sent, shard.minter, due_by_ms) {
+        if !is_linearizable && let Some(outline) = replacement(shard, stored, sent, due_by_ms) {
             shard.append_encoded(key, StateSummary::of_outline(key, &outline), sent, stored, out);
             return Ok(StoreOutcome::Merged);
         }
-        let merged = merge(shard, stored, sent, is_linearizable, due_by_ms, out)?;
+        let merged = merge(shard, key, stored, sent, is_linearizable, due_by_ms, out)?;
         if let Some((state, bytes)) = merged.changed {
             shard.append(key, &state, &bytes, stored, out);
         }
@@ -206,5 +208,27 @@ pub(crate) fn erase(
         }
         shard.append(key, &KeyState::default(), &shard.empty_state.clone(), stored, out);
     }
+    Ok(())
+}
+
+/// Removes entries from a key's context, once tombstone GC has found all their versions to be `extinct`.
+pub(crate) fn trim(
+    shard: &mut Shard,
+    extinct: &Context,
+    key: &StoreKey,
+    stored: &mut StoredState,
+    out: &mut Outbox,
+) -> Result<(), OperationError> {
+    // A trim rewrites the key's values. While space is low, it takes effect with the key's next write.
+    if shard.disk_space.is_enough() {
+        shard.check_capacity(|| false)?;
+        let (state, is_trimmed) = updated(stored, |state| state.trim_context(extinct))?;
+        if is_trimmed {
+            shard.append(key, &state, &state.encode(), stored, out);
+        }
+    } else {
+        shard.contexts.dismiss(key);
+    }
+    shard.contexts.remember(key, extinct);
     Ok(())
 }

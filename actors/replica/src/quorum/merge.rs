@@ -12,19 +12,19 @@ use anser_machine::{Count, Outbox};
 use anser_model::state::{MergeOutcome, Outline};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
-use anser_storage::Stored;
+use anser_storage::{StoreKey, Stored};
 use bytes::Bytes;
 
 /// The outline of `sent`, if storing it unchanged has the result of [`merge`]. That is so for most puts.
 pub(super) fn replacement<'a>(
+    shard: &Shard,
     stored: &StoredState,
     sent: &'a Bytes,
-    minter: Minter,
     due_by_ms: Option<u64>,
 ) -> Option<Outline<'a>> {
-    let outline = Outline::read(sent)?;
+    let outline = Outline::read(sent).filter(|outline| !shard.is_long_context(outline.authors()))?;
     let may_shrink = outline.dead_from_ms().zip(due_by_ms).is_some_and(|(from_ms, by_ms)| from_ms <= by_ms);
-    let has_unknown_dot = outline.counter_of(&minter.author) > minter.counter;
+    let has_unknown_dot = outline.counter_of(&shard.minter.author) > shard.minter.counter;
     let is_newer = stored.entry.as_ref().is_none_or(|entry| entry.is_replaced_by(&outline));
     (is_newer && !may_shrink && !has_unknown_dot).then_some(outline)
 }
@@ -42,6 +42,7 @@ pub(super) struct Merged {
 /// Merges `sent` into the stored state.
 pub(super) fn merge(
     shard: &Shard,
+    key: &StoreKey,
     stored: &StoredState,
     sent: &Bytes,
     is_linearizable: bool,
@@ -56,7 +57,7 @@ pub(super) fn merge(
     let shrink = |state: &mut KeyState| due_by_ms.is_some_and(|ms| state.shrink(ms));
     let mut other = decode_sent(sent, shard.minter, is_linearizable)?;
     if stored.entry.is_none() {
-        let is_pruned = shard.forget_authors(&mut other);
+        let is_pruned = shard.forget_authors(key, &mut other);
         let encoded = if shrink(&mut other) || is_pruned { other.encode() } else { sent.clone() };
         let changed = (other != KeyState::default()).then_some((other, encoded));
         return Ok(Merged { changed, ..Merged::default() });
@@ -76,7 +77,7 @@ pub(super) fn merge(
     if !merged.changed && !is_shrunk {
         return Ok(unchanged);
     }
-    let is_pruned = shard.forget_authors(&mut state);
+    let is_pruned = shard.forget_authors(key, &mut state);
     // Usually the sender had seen the whole stored state, and its encoding can be reused.
     let encoded = if state == other { sent.clone() } else { state.encode() };
     // The sender may have had nothing new but expired bytes or forgotten authors.

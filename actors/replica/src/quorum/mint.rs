@@ -23,12 +23,13 @@ use anser_model::context::next_counter;
 use anser_model::state::{MintError, Minted, SIBLING_BYTES_MAX, Stamp, Supersedes, Write, body_bytes};
 use anser_model::{Hlc, KeyState};
 use anser_proto::Refusal;
-use anser_storage::Stored;
+use anser_storage::{StoreKey, Stored};
 
 /// Returns the stored state with `write` as a new version, or `None` if the state knows the write already.
 pub(super) fn mint(
     shard: &mut Shard,
     now: Now,
+    key: &StoreKey,
     stored: &StoredState,
     write: &Write,
 ) -> Result<Option<KeyState>, OperationError> {
@@ -39,7 +40,7 @@ pub(super) fn mint(
     let (mut state, minted) = updated(stored, |state| add_version(shard, now, state, write))?;
     let Minted::New(dot) = minted? else { return Ok(None) };
     shard.minter.counter = dot.counter;
-    shard.forget_authors(&mut state);
+    shard.forget_authors(key, &mut state);
     Ok(Some(state))
 }
 

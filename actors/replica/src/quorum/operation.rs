@@ -5,7 +5,7 @@ use crate::shard::{Shard, StoredState};
 use alloc::boxed::Box;
 use anser_model::merkle::TreeId;
 use anser_model::state::Write;
-use anser_model::{Hlc, Key, KeyState};
+use anser_model::{Context, Hlc, Key, KeyState};
 use anser_proto::Refusal;
 use anser_proto::consensus::register::{RegisterAction, RegisterRequest};
 use anser_proto::replicate::{KeyLocation, ReadMode};
@@ -40,6 +40,8 @@ pub(crate) enum KeyAction {
     Read(ReadMode),
     /// Erase the key, unless it has versions that this encoded state lacks.
     Erase(Bytes),
+    /// Remove these entries from the key's context.
+    Trim(Context),
     /// Take a step of consensus on a register.
     Register(Box<RegisterRequest>),
     /// Execute a batch of updates.
@@ -79,6 +81,7 @@ impl KeyOperation {
             | KeyAction::Adopt(_)
             | KeyAction::Store(_)
             | KeyAction::Erase(_)
+            | KeyAction::Trim(_)
             | KeyAction::Update(_) => true,
         }
     }
@@ -91,6 +94,7 @@ impl KeyOperation {
                 anser_proto::client::body_bytes(&write.body)
             }
             KeyAction::Store(state) | KeyAction::Erase(state) => state.len(),
+            KeyAction::Trim(extinct) => size_of_val(extinct.entries()),
             KeyAction::Read(_) => 0,
             KeyAction::Register(request) => return request.payload_bytes(),
             KeyAction::Update(request) => return request.payload_bytes(),

@@ -34,12 +34,6 @@ impl StateSummary {
 }
 
 impl Shard {
-    /// Removes the context entries that a state no longer needs, and returns whether there were any.
-    #[inline]
-    pub fn forget_authors(&self, state: &mut KeyState) -> bool {
-        self.config.limits.forgets_authors && state.prune_context()
-    }
-
     /// Writes a key's new state, which has this encoding, and updates `stored` to match.
     pub fn append(
         &mut self,
@@ -50,9 +44,12 @@ impl Shard {
         out: &mut Outbox,
     ) {
         self.append_encoded(key, StateSummary::of(key, state), encoded, stored, out);
+        if let Some(from_ms) = self.trim_from_ms(state) {
+            self.contexts.candidates.update(key, Some(from_ms), false);
+        }
     }
 
-    /// Like [`Shard::append`], for a state that need not have been decoded.
+    /// Like [`Shard::append`], for a state that need not have been decoded. Its context must be short.
     pub fn append_encoded(
         &mut self,
         key: &StoreKey,
@@ -63,6 +60,7 @@ impl Shard {
     ) {
         assert!(!self.pins.holds_key(key), "a key of a held keyspace must not change");
         self.tombstones.update(key, dead_from_ms, has_value);
+        self.contexts.dismiss(key);
         if !self.dead_spans.is_empty() {
             self.dead_spans.on_write(key, encoded);
         }

@@ -33,6 +33,7 @@ impl Shard {
         trees.iter().for_each(|tree| self.status.writers.discard(tree.partition));
         self.status.save_writers(out);
         self.tombstones.remove_trees(&trees);
+        self.contexts.candidates.remove_trees(&trees);
         out.disk(self.engine.drop_trees(Arc::new(trees), self.log.last()));
         self.reports.storage(&self.engine, out);
     }

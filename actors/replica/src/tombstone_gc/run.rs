@@ -1,9 +1,11 @@
 //! Tracks the keys of one tombstone GC run through its two stages: replicate, then erase.
 //!
-//! Invariant: a key is erased only if every replica acknowledged its complete state in the same run. The
-//! local replica erases it last, so the key stays indexed and is retried if another replica does not reply.
+//! Invariant: a key is erased or trimmed only if every replica acknowledged its complete state in the same
+//! run. The local replica goes last, so the key stays indexed and is retried if another does not reply.
 
 use crate::requester::Requester;
+use crate::shard::Shard;
+use crate::shard::tombstones::TombstoneIndex;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use anser_model::merkle::TreeId;
@@ -20,9 +22,36 @@ const ACTIVE_MAX: usize = 64;
 /// Timeout for one reply from a replica. A key needs two in each stage.
 pub(super) const REPLY_TIMEOUT_MS: u64 = 2_000;
 
+/// What a run removes of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GcTarget {
+    /// The whole key, which is dead.
+    Key,
+    /// The stale entries of its context.
+    Context,
+}
+
+impl GcTarget {
+    /// The shard's index of such candidates.
+    pub fn index(self, shard: &Shard) -> &TombstoneIndex {
+        match self {
+            GcTarget::Key => &shard.tombstones,
+            GcTarget::Context => &shard.contexts.candidates,
+        }
+    }
+
+    pub fn index_mut(self, shard: &mut Shard) -> &mut TombstoneIndex {
+        match self {
+            GcTarget::Key => &mut shard.tombstones,
+            GcTarget::Context => &mut shard.contexts.candidates,
+        }
+    }
+}
+
 /// A key selected for a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Candidate {
+    pub target: GcTarget,
     pub tree: TreeId,
     pub key: Key,
     pub store_key: StoreKey,
@@ -36,9 +65,17 @@ impl Candidate {
         KeyLocation { keyspace: self.tree.keyspace, partition: self.tree.partition, gc_generation }
     }
 
-    /// The request that erases the key if it is still in `state`.
+    /// The request that erases the key if it is still in `state`, or else the stale entries of `state`.
     pub fn erase(&self, state: Bytes, gc_generation: GcGeneration) -> ReplicaRequest {
-        ReplicaRequest::PurgeState { place: self.place(gc_generation), key: self.key.clone(), state }
+        let place = self.place(gc_generation);
+        let key = self.key.clone();
+        match self.target {
+            GcTarget::Key => ReplicaRequest::PurgeState { place, key, state },
+            GcTarget::Context => {
+                let extinct = KeyState::decode(&state).unwrap_or_default().stale_entries();
+                ReplicaRequest::TrimContext { place, key, extinct }
+            }
+        }
     }
 }
 
@@ -195,7 +232,7 @@ mod tests {
         let tree = TreeId { partition: PartitionId(0), keyspace: KEYSPACE };
         let store_key = StoreKey::new(tree.partition, KEYSPACE, Default::default(), &key(name));
         let replicas = replicas.iter().map(|n| member(*n).node).collect();
-        Candidate { tree, key: key(name), store_key, revision: 0, replicas }
+        Candidate { target: GcTarget::Key, tree, key: key(name), store_key, revision: 0, replicas }
     }
 
     fn next_state(run: &mut ShardGcRun) -> Option<Bytes> {

@@ -25,7 +25,7 @@ pub(crate) fn check(
         let write = *serial as usize;
         let written = &oracle.writes[write];
         let has_superseded = |state: &KeyState| {
-            written.dots.iter().all(|dot| oracle.accounts_for(state, dot))
+            written.dots.iter().all(|dot| oracle.accounts_for(slot, state, dot))
                 && state.live().iter().all(|(rid, _)| *rid != written.rid)
         };
         if start.erased.contains(&write) || start.holds_on_majority(site, has_superseded) {

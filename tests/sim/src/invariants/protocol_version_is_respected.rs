@@ -17,6 +17,7 @@ fn since(body: &Body) -> Version {
         {
             Version::SEVEN
         }
+        Body::Replicate(ReplicaRequest::TrimContext { .. }) => Version::SEVEN,
         Body::Replicated(
             ReplicaReply::Register(RegisterReply::VotedWithoutRoom { .. })
             | ReplicaReply::Hidden

@@ -69,7 +69,7 @@ impl Observers {
         if *after == KeyState::default() && *before != *after {
             observe_gc(view, n, slot, &before);
         } else {
-            contexts::observe_append(view, n, &before, &after, &mints);
+            contexts::observe_append(view, n, slot, &before, &after, &mints);
             view.recorder.verify(
                 Invariant::SupersededIdsNeedContext,
                 superseded_ids_need_context::check(view.oracle, &before, &after),

@@ -1,4 +1,4 @@
-//! Restores what a pruned context stands for, so that the checks of reads and tokens lose nothing by pruning.
+//! Tracks the dots that a pruned or trimmed context still stands for.
 
 use super::Oracle;
 use anser_model::context::TIMED_COUNTER_MIN;
@@ -12,8 +12,17 @@ pub(crate) fn is_below_watermark(state: &KeyState, dot: &Dot) -> bool {
 
 impl Oracle {
     /// Whether a state covers a dot by its context, or may have forgotten the dot by right.
-    pub fn accounts_for(&self, state: &KeyState, dot: &Dot) -> bool {
-        state.context().contains(dot) || is_below_watermark(state, dot)
+    pub fn accounts_for(&self, slot: usize, state: &KeyState, dot: &Dot) -> bool {
+        state.context().contains(dot)
+            || is_below_watermark(state, dot)
+            || self.slots[slot].extinct.contains(dot)
+    }
+
+    /// Whether tombstone GC has trimmed all dots of a write, which every replica had superseded.
+    pub fn is_extinct(&self, write: usize) -> bool {
+        let written = &self.writes[write];
+        let extinct = &self.slots[written.slot].extinct;
+        !written.dots.is_empty() && written.dots.iter().all(|dot| extinct.contains(dot))
     }
 
     /// Adds the timed dots below a token's watermark to its context. A watermark that no blind write has set

@@ -121,6 +121,8 @@ pub(crate) struct KeyHistory {
     pub(super) last_minted: HashMap<DotAuthor, Dot>,
     /// The dots that were minted with timed counters.
     pub(super) timed_dots: Context,
+    /// The dots that tombstone GC has trimmed, at a time when no node held their versions.
+    pub extinct: Context,
     /// Whether some replica has collected a tombstone of this key.
     pub(super) collected: bool,
 }

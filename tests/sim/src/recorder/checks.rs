@@ -33,6 +33,7 @@ names! {
         SessionsAreMonotonic = "sessions_are_monotonic",
         QuorumsIntersect = "quorums_intersect",
         ContextsGrow = "contexts_grow",
+        TrimmedVersionsAreExtinct = "trimmed_versions_are_extinct",
         ContextsForgetAuthors = "contexts_forget_authors",
         SupersessionIsAcyclic = "supersession_is_acyclic",
         SupersededStaysHidden = "superseded_stays_hidden",

@@ -149,6 +149,8 @@ names! {
         ClockBehind = "a write's timestamp was behind the version it had to supersede",
         Overtaken = "a write was superseded before it was minted",
         ContextPruned = "a context forgot an author below its watermark",
+        UnprunedContext = "a node of the previous release stored an author below the watermark",
+        ContextTrimmed = "tombstone GC trimmed a context",
         MissedSuperseded = "a write superseded a version that its minter had missed",
         PeerDead = "a node marked a peer dead",
         StutterReported = "a node reported that it stutters",

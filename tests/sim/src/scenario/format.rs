@@ -159,6 +159,7 @@ impl Names {
             ReplicaRequest::StoreState { key, state, .. } | ReplicaRequest::PurgeState { key, state, .. } => {
                 format!("{key} {}", self.encoded(state))
             }
+            ReplicaRequest::TrimContext { key, extinct, .. } => format!("{key} by {} authors", extinct.len()),
             ReplicaRequest::ReadState { key, want: ReadMode::Full, .. } => format!("{key} (full state)"),
             ReplicaRequest::ReadState { key, want: ReadMode::Digest, .. } => format!("{key} (digest)"),
             ReplicaRequest::ReadPage { partition, after, .. } => match after {

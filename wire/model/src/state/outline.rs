@@ -84,13 +84,19 @@ impl<'a> Outline<'a> {
         if self.is_tombstone { Some(issued_ms) } else { self.expires.map(|end| end.max(issued_ms)) }
     }
 
+    /// The number of entries in the context.
+    pub fn authors(&self) -> usize {
+        self.context.remaining
+    }
+
     /// The author's counter in the context, or 0 if it has none.
     pub fn counter_of(&self, author: &DotAuthor) -> u64 {
         self.context.clone().find(|last| last.actor == *author).map_or(0, |last| last.counter)
     }
 
     /// Whether merging this state into an older one certainly changes that into this state, apart from
-    /// context entries that [pruning](super::KeyState::prune_context) removes. It is so after most blind writes.
+    /// context entries that [pruning](super::KeyState::prune_context) removes. It is so after most blind
+    /// writes.
     pub fn replaces(&self, older: &Outline<'_>) -> bool {
         // Both contexts are sorted, so one pass pairs their entries.
         let mut context = self.context.clone();
@@ -197,6 +203,7 @@ mod tests {
         assert_eq!(Fingerprint::of_outline(b"key", outline), Fingerprint::of(b"key", state));
         assert_eq!(outline.has_value(), state.has_value());
         assert_eq!(outline.dead_from_ms(), state.dead_from_ms());
+        assert_eq!(outline.authors(), state.context().len());
         for node in 0..4 {
             let author = DotAuthor { node: NodeId([node; 16]), life: InstanceId(1) };
             assert_eq!(outline.counter_of(&author), state.context().get(&author));

@@ -15,6 +15,8 @@ mod outages;
 #[cfg(test)]
 mod placement;
 #[cfg(test)]
+mod pruning;
+#[cfg(test)]
 mod replication;
 #[cfg(test)]
 mod states;

@@ -125,6 +125,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | ReplicaRequest::LookUpChanges(_)
             | ReplicaRequest::Register(_)
             | ReplicaRequest::ApplyCommands(_)
+            | ReplicaRequest::TrimContext { .. }
             | ReplicaRequest::PurgeState { .. },
         )
         | Body::Sync(SyncRequest::RepairTree { .. }) => (Role::Replica, &[Member]),

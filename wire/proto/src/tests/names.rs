@@ -31,6 +31,7 @@ pub(super) fn name(body: &Body) -> String {
             },
             ReplicaRequest::StoreState { .. } => "replicate store".into(),
             ReplicaRequest::PurgeState { .. } => "replicate forget".into(),
+            ReplicaRequest::TrimContext { .. } => "replicate trim context".into(),
             ReplicaRequest::ReadState { want: ReadMode::Full, .. } => "replicate read full".into(),
             ReplicaRequest::ReadState { want: ReadMode::Digest, .. } => "replicate read digest".into(),
             ReplicaRequest::ReadState { want: ReadMode::Stamp, .. } => "replicate read stamp".into(),

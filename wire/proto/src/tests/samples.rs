@@ -151,6 +151,7 @@ fn sync() -> Vec<Body> {
 fn replicate() -> Vec<Body> {
     let mut context = Context::default();
     context.insert(&dot());
+    let extinct = context.clone();
     let mint = |body, seen| ReplicaRequest::MintVersion {
         place: place(),
         key: key(),
@@ -164,6 +165,7 @@ fn replicate() -> Vec<Body> {
         mint(value(), Supersedes::Ordered),
         ReplicaRequest::StoreState { place: place(), key: key(), state: Bytes::from_static(b"state") },
         ReplicaRequest::PurgeState { place: place(), key: key(), state: Bytes::from_static(b"state") },
+        ReplicaRequest::TrimContext { place: place(), key: key(), extinct },
         ReplicaRequest::ReadState { place: place(), key: key(), want: ReadMode::Full },
         ReplicaRequest::ReadState { place: place(), key: key(), want: ReadMode::Digest },
         read_page(None),

@@ -152,3 +152,25 @@ fn receipt_without_the_watermark_leaves_an_old_version_until_the_next_merge() {
     assert_eq!(live(&stale), [1, 4]);
     assert_eq!(live(&merged(&stale, &current)), [2, 4]);
 }
+
+#[test]
+fn trimming_removes_only_the_given_entries_of_authors_without_a_live_version() {
+    let mut state = KeyState::default();
+    for life in 1..=4 {
+        let token = Token::of(&state).into_supersedes();
+        mint(&mut state, life, &write(life, token));
+    }
+    let times = [0, 2, 3].map(|count| state.stale_from_ms(count));
+    assert_eq!(times, [Some(START_MS + 1), Some(START_MS + 3), None]);
+    let extinct = state.stale_entries();
+    assert_eq!(extinct.len(), 3);
+
+    // The second author writes again, and is superseded by a version that not every replica may have.
+    for (life, seq) in [(2, 5), (5, 6)] {
+        let token = Token::of(&state).into_supersedes();
+        mint(&mut state, life, &write(seq, token));
+    }
+    assert!(state.trim_context(&extinct));
+    assert_eq!((live(&state), authors(&state)), ([6].into(), [2, 4, 5].into()));
+    assert!(!state.trim_context(&extinct));
+}

@@ -1,0 +1,110 @@
+//! Keeps the contexts of stored keys short: prunes each new state, and tracks the keys that tombstone GC
+//! must trim.
+//!
+//! A trimmed entry returns with every token and state that was read before the trim, so a busy key would
+//! never lose it. The shard therefore remembers the latest trims, and repeats them on each long context.
+//!
+//! Deliberately absent: durability, and a scan for long contexts. Only a write lengthens a context, and the
+//! next write after a restart indexes its key again.
+
+use super::Shard;
+use super::tombstones::TombstoneIndex;
+use alloc::collections::{BTreeMap, VecDeque};
+use anser_model::{Context, KeyState};
+use anser_storage::StoreKey;
+use bytes::Bytes;
+
+/// Maximum size of the remembered trims.
+const TRIMS_BYTES_MAX: usize = 1 << 20;
+/// Memory used by a remembered trim in addition to its key and entries.
+const TRIM_OVERHEAD_BYTES: usize = 160;
+
+/// A shard's keys with long contexts.
+#[derive(Debug, Default)]
+pub(crate) struct LongContexts {
+    /// Whether every member understands `ReplicaRequest::TrimContext`.
+    pub may_trim: bool,
+    /// The keys to trim, each with the time from which it has had too many stale authors.
+    pub candidates: TombstoneIndex,
+    /// The entries that the latest trim of each key has removed.
+    trims: BTreeMap<Bytes, Context>,
+    /// The keys of `trims`, oldest first.
+    order: VecDeque<Bytes>,
+    bytes: usize,
+}
+
+impl LongContexts {
+    /// Records a key's trim, and evicts the oldest ones that no longer fit.
+    pub fn remember(&mut self, key: &StoreKey, extinct: &Context) {
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        self.bytes += trim_bytes(&key, extinct);
+        match self.trims.insert(key.clone(), extinct.clone()) {
+            Some(earlier) => self.bytes -= trim_bytes(&key, &earlier),
+            None => self.order.push_back(key),
+        }
+        while self.bytes > TRIMS_BYTES_MAX
+            && let Some(oldest) = self.order.pop_front()
+        {
+            self.bytes -= self.trims.remove(&oldest).map_or(0, |extinct| trim_bytes(&oldest, &extinct));
+        }
+    }
+
+    /// Removes a key from the candidates.
+    #[inline]
+    pub fn dismiss(&mut self, key: &StoreKey) {
+        if self.candidates.len() > 0 {
+            self.candidates.update(key, None, false);
+        }
+    }
+}
+
+fn trim_bytes(key: &Bytes, extinct: &Context) -> usize {
+    key.len() + size_of_val(extinct.entries()) + TRIM_OVERHEAD_BYTES
+}
+
+impl Shard {
+    /// Whether a context with this many entries may need a trim.
+    #[inline]
+    pub fn is_long_context(&self, authors: usize) -> bool {
+        authors > self.config.limits.stale_authors_max
+    }
+
+    /// Removes the context entries that a key's new state does not need, and returns whether there were any.
+    #[inline]
+    pub fn forget_authors(&self, key: &StoreKey, state: &mut KeyState) -> bool {
+        let is_pruned = self.config.limits.forgets_authors && state.prune_context();
+        let is_trimmed = self.is_long_context(state.context().len())
+            && self.contexts.trims.get(key.as_bytes()).is_some_and(|extinct| state.trim_context(extinct));
+        is_pruned || is_trimmed
+    }
+
+    /// The Unix time in milliseconds from which a state needs a trim, if it ever does.
+    #[inline]
+    pub fn trim_from_ms(&self, state: &KeyState) -> Option<u64> {
+        let is_possible = self.is_long_context(state.context().len()) && self.contexts.may_trim;
+        is_possible.then(|| state.stale_from_ms(self.config.limits.stale_authors_max)).flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{KEYSPACE, foreign, key};
+    use anser_model::PartitionId;
+
+    #[test]
+    fn oldest_trims_are_evicted() {
+        let at = |number: u32| {
+            StoreKey::new(PartitionId(0), KEYSPACE, Default::default(), &key(&format!("{number:05}")))
+        };
+        let extinct = foreign(1, "v").context().clone();
+        let mut contexts = LongContexts::default();
+        for number in (0..10_000).flat_map(|number| [number, number]) {
+            contexts.remember(&at(number), &extinct);
+        }
+        let kept = TRIMS_BYTES_MAX / trim_bytes(at(0).as_bytes(), &extinct);
+        assert_eq!((contexts.trims.len(), contexts.order.len()), (kept, kept));
+        assert!(contexts.trims.contains_key(at(9_999).as_bytes()));
+        assert!(!contexts.trims.contains_key(at(0).as_bytes()));
+    }
+}
