@@ -9,6 +9,7 @@
 //! Invariant: after startup, no call blocks. Deliberately absent: protocol decisions based on a message's
 //! content.
 
+mod answers;
 mod authorizer;
 pub(super) mod certificate_state;
 pub(super) mod peers;
@@ -26,11 +27,10 @@ use anser_gateway::store::Mailboxes;
 use anser_host::EffectSink;
 use anser_machine::{Count, DirectoryTrust, DiskClient, DiskRequest, Fact, Feedback, Now};
 use anser_model::ring::MemberState;
-use anser_model::{Hlc, NodeId};
+use anser_model::NodeId;
 use anser_proto::access::Denial;
-use anser_proto::admin::{AdminReply, AdminRequest};
-use anser_proto::certificate::CertificateReport;
-use anser_proto::client::{ClientReply, ClientRequest, Outcome};
+use anser_proto::admin::AdminRequest;
+use anser_proto::client::ClientRequest;
 use anser_proto::hello::Hello;
 use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::ReplicaRequest;
@@ -224,19 +224,6 @@ impl Switchboard {
         observer.dead_members(&self.peers.facts())
     }
 
-    /// Replaces a request for figures of the whole node with its reply. The console also shows them.
-    fn answer_from_meter(&self, envelope: &mut Envelope) {
-        let outcome = match envelope.body {
-            Body::Client(ClientRequest::DescribeWanLinks) => Outcome::WanLinks(self.meter.wan_links()),
-            Body::Client(ClientRequest::DescribeDeadMembers) => Outcome::DeadMembers(self.dead_members()),
-            Body::Client(ClientRequest::DescribeKeyspaceSizes) => self.meter.describe_keyspace_sizes(),
-            _ => return,
-        };
-        let clock = Hlc::from_ms(self.clock.now().wall_ms);
-        std::mem::swap(&mut envelope.from, &mut envelope.to);
-        envelope.body = Body::ClientReply(ClientReply { clock, outcome });
-    }
-
     /// Removes the messages for the node's monitoring from a peer's batch, and records them.
     fn deliver_to_monitoring(&self, batch: &mut Vec<Envelope>) {
         let is_taken = |envelope: &mut Envelope| match envelope.body {
@@ -249,22 +236,6 @@ impl Switchboard {
                 _ => self.probes.on_reply(&envelope),
             }
         }
-    }
-
-    /// Replaces a request about the certificate with its reply. No machine knows the certificates.
-    fn answer_about_certificate(&self, envelope: &mut Envelope) {
-        match envelope.body {
-            Body::Admin(AdminRequest::RenewCertificate) => self.renewals.request(),
-            Body::Admin(AdminRequest::DescribeCertificate) => {}
-            _ => return,
-        }
-        let Some(network) = self.peers.network() else { return };
-        // The state is read first, so that a finished renewal is never reported with the old certificate.
-        let renewal = self.renewals.state();
-        let certificate = anser_issuer::summarize(&network.credentials());
-        let report = CertificateReport { certificate, renewal };
-        std::mem::swap(&mut envelope.from, &mut envelope.to);
-        envelope.body = Body::AdminReply(AdminReply::Certificate(Box::new(report)));
     }
 
     /// Moves the replies to the gateway from `batch` into its mailboxes, with one wake-up per thread.
