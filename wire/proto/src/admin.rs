@@ -3,6 +3,7 @@
 
 use crate::certificate::CertificateReport;
 use crate::quorum::sync::MerkleTreeName;
+use crate::sample::RequestSample;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -79,6 +80,12 @@ pub enum AdminRequest {
     AttributedChange(Box<AttributedChange>),
     /// The same for `InitCluster` and `InitBesideQuarantine`.
     AttributedInit(Box<AttributedInit>),
+    /// Has the node count its clients' requests. Answered by the operator's session, at the end of the
+    /// sample. Needs [`crate::Capability::RequestSamples`]. Reply: [`AdminReply::RequestSample`].
+    SampleRequests {
+        /// How long to count. The node limits it to [`crate::sample::DURATION_MS_MAX`].
+        duration_ms: u64,
+    },
 }
 
 /// A node's reply to an [`AdminRequest`].
@@ -121,6 +128,8 @@ pub enum AdminReply {
     Certificate(Box<CertificateReport>),
     /// The reply to [`AdminRequest::DescribeEvents`], oldest first.
     Events(Vec<ClusterEvent>),
+    /// The reply to [`AdminRequest::SampleRequests`].
+    RequestSample(Box<RequestSample>),
 }
 
 /// How far a node is from having left its cluster.

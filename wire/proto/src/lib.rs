@@ -36,6 +36,7 @@ pub mod replace;
 pub mod replicate;
 mod reply;
 pub mod risk;
+pub mod sample;
 #[cfg(test)]
 mod tests;
 mod traffic_class;

@@ -20,6 +20,7 @@ mod objection_samples;
 mod range_samples;
 mod register;
 mod relay;
+mod request_samples;
 mod round_trip;
 pub(crate) mod samples;
 mod scan_samples;

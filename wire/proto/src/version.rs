@@ -95,6 +95,8 @@ pub enum Capability {
     UsageReports,
     /// [`ClientRequest::DescribeDeadMembers`](crate::client::ClientRequest::DescribeDeadMembers).
     DeadMemberReports,
+    /// [`AdminRequest::SampleRequests`](crate::admin::AdminRequest::SampleRequests).
+    RequestSamples,
     /// [`ReplicaReply::ListedWithResume`](crate::replicate::ReplicaReply::ListedWithResume).
     ResumePoints,
     /// [`ReplicaRequest::TrimContext`](crate::replicate::ReplicaRequest::TrimContext).
@@ -117,6 +119,7 @@ impl Capability {
             | Capability::StoredAcceptances
             | Capability::UsageReports
             | Capability::DeadMemberReports
+            | Capability::RequestSamples
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
             | Capability::MessageRuns

@@ -61,6 +61,7 @@ pub use server::{
     network::{NetworkHandle, NodeNetwork},
     peer_bytes::{ByteCounts, PeerBytes},
     placeholder::Placeholder,
+    sampler::RequestSampler,
     shared::sessions::{GATEWAY_THREADS_MAX, LOCAL_SESSION, session_of_thread, thread_of_session},
     stats::{Direction, NetworkStats, Traffic},
 };

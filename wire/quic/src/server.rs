@@ -16,6 +16,7 @@ pub(crate) mod peer;
 pub(crate) mod peer_bytes;
 pub(crate) mod placeholder;
 pub(crate) mod route;
+pub(crate) mod sampler;
 pub(crate) mod security;
 pub(crate) mod session;
 pub(crate) mod shared;

@@ -63,6 +63,8 @@ impl Components {
             AdminRequest::DescribeCertificate | AdminRequest::RenewCertificate => {
                 return cx.refuse(from, Refusal::NotServing);
             }
+            // The operator's session answers this, since no machine knows the clients.
+            AdminRequest::SampleRequests { .. } => return cx.refuse(from, Refusal::NotServing),
             AdminRequest::DescribeNode => AdminReply::Node(Box::new(self.describe_node(cx))),
             AdminRequest::DescribeAccess => match cx.record() {
                 Some(record) => AdminReply::Access(describe_access(&record)),

@@ -156,6 +156,8 @@ impl CallBatches {
             deadline,
             is_brief,
         } = submission;
+        // The calls on a hot key share their requests, so those alone would hide it.
+        store.sampler().on_call(caller.name(), &keyspace.name, &keys);
         let scope = (keyspace.id, Arc::from(caller.name()));
         let budget = self.budget.clone();
         let context = TaskContext { store: store.clone(), keyspace, limits, shared_run_max, budget };

@@ -7,6 +7,7 @@ use crate::tls::TlsLink;
 use anser_model::NodeId;
 use anser_model::ring::Record;
 use anser_proto::{Address, Envelope, Tick, Version};
+use anser_quic::RequestSampler;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{Notify, mpsc};
@@ -88,6 +89,8 @@ impl Mailbox {
 pub struct Mailboxes {
     /// The state of the certificates.
     pub tls: Arc<TlsLink>,
+    /// The node's sampler, to which the gateway reports its clients' requests.
+    pub sampler: Arc<RequestSampler>,
     by_thread: Vec<Arc<Mailbox>>,
     record: Mutex<Option<Arc<Record>>>,
     /// Counts the records, so that every command can check for a new one without a lock.
@@ -106,6 +109,7 @@ impl Mailboxes {
     pub fn new(threads: usize) -> Mailboxes {
         Mailboxes {
             tls: Arc::default(),
+            sampler: Arc::default(),
             by_thread: (0..threads).map(|_| Arc::default()).collect(),
             record: Mutex::default(),
             records: AtomicU64::new(0),

@@ -20,6 +20,7 @@ use anser_proto::access::{self, Sender};
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::drivers::retry::{Attempt, RetryDriver, RetryRoute, RetryStep};
 use anser_proto::{Body, Envelope, Role, Tick};
+use anser_quic::RequestSampler;
 use std::mem::take;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -185,7 +186,7 @@ impl Store {
         Ok(self.read_reply(reply.await))
     }
 
-    /// The envelope of an attempt, if its client may send it.
+    /// The envelope of an attempt, if its client may send it. Every request on data passes here.
     pub(super) fn authorized(
         &self,
         delivery: &StoreDelivery<'_>,
@@ -209,7 +210,13 @@ impl Store {
             let why = format!("keyspace {} was dropped", keyspace.name);
             return Err(StoreError::Refused(Cause::UnknownKeyspace, why));
         }
+        self.sampler().on_requests(caller.name(), std::slice::from_ref(&envelope));
         Ok(envelope)
+    }
+
+    /// The node's sampler of requests.
+    pub(crate) fn sampler(&self) -> &RequestSampler {
+        &self.node_wide().mailboxes.sampler
     }
 
     /// Interprets the reply to an attempt, which is `None` after a timeout.

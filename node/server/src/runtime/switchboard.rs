@@ -26,8 +26,8 @@ use anser_gateway::stalls::StallDetector;
 use anser_gateway::store::Mailboxes;
 use anser_host::EffectSink;
 use anser_machine::{Count, DirectoryTrust, DiskClient, DiskRequest, Fact, Feedback, Now};
-use anser_model::ring::MemberState;
 use anser_model::NodeId;
+use anser_model::ring::MemberState;
 use anser_proto::access::Denial;
 use anser_proto::admin::AdminRequest;
 use anser_proto::client::ClientRequest;
@@ -36,7 +36,9 @@ use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::ReplicaRequest;
 use anser_proto::risk::DeadMember;
 use anser_proto::{Body, Envelope, Refusal, Role, Version, take_messages};
-use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink, Rejection, thread_of_session};
+use anser_quic::{
+    ClientCertificates, Identity, InboundOrigin, InboundSink, Rejection, RequestSampler, thread_of_session,
+};
 use authorizer::Authorizer;
 use certificate_state::CertificateState;
 use peers::NetworkFacts;
@@ -67,6 +69,7 @@ pub(crate) struct Switchboard {
     meter: NodeMeter,
     usage: ClusterUsage,
     timelines: TimelineMeter,
+    sampler: Arc<RequestSampler>,
     /// `None` if the Redis gateway is off.
     gateway: Option<Arc<Mailboxes>>,
     /// The setting `[cluster] replace_after`.
@@ -84,6 +87,7 @@ impl Switchboard {
         replace_after: Option<Duration>,
     ) -> Switchboard {
         let tls = gateway.as_ref().map(|mailboxes| Arc::clone(&mailboxes.tls)).unwrap_or_default();
+        let sampler = gateway.as_ref().map(|mailboxes| Arc::clone(&mailboxes.sampler)).unwrap_or_default();
         Switchboard {
             me,
             clock,
@@ -98,6 +102,7 @@ impl Switchboard {
             meter: NodeMeter::new(me),
             usage: ClusterUsage::default(),
             timelines: TimelineMeter::new(),
+            sampler,
             gateway,
             replace_after,
         }
@@ -183,6 +188,7 @@ impl Switchboard {
     /// Passes messages to the gateway, the local actors and the network. `has_remote` tells whether other
     /// batches of the same drain go to the network.
     fn route(&self, mut batch: Vec<Envelope>, has_remote: bool) {
+        self.sampler.on_routed(self.me, &batch);
         self.deliver_to_gateway(&mut batch);
         let elsewhere = take_messages(&mut batch, |envelope| self.goes_out(envelope));
         self.deliver_here(batch, has_remote || !elsewhere.is_empty());
@@ -322,6 +328,7 @@ impl EffectSink for Switchboard {
         }
         self.authorizer.on_fact(&fact);
         if let Fact::RingAdopted(record) = &fact {
+            self.sampler.set_record(Arc::clone(record));
             self.actors.wait().coordinators.set_record(Arc::clone(record));
         }
         if let (Some(gateway), Fact::RingAdopted(record)) = (&self.gateway, &fact) {
@@ -455,6 +462,10 @@ impl InboundSink for Switchboard {
 
     fn client_certificates(&self) -> Option<&ClientCertificates> {
         Some(&self.certificates.tls.clients)
+    }
+
+    fn sampler(&self) -> Option<Arc<RequestSampler>> {
+        Some(Arc::clone(&self.sampler))
     }
 
     fn session_closed(&self, session: u32) {

@@ -1,6 +1,7 @@
 //! A node receives only messages of its protocol version. Features of a new version start only after all
 //! members are durably known to support it.
 
+use anser_proto::admin::AdminRequest;
 use anser_proto::consensus::register::{RegisterAction, RegisterReply};
 use anser_proto::quorum::sync::SyncReply;
 use anser_proto::replicate::{ReplicaReply, ReplicaRequest};
@@ -23,6 +24,7 @@ fn since(body: &Body) -> Version {
             | ReplicaReply::Hidden
             | ReplicaReply::ListedWithResume(_),
         ) => Version::SEVEN,
+        Body::Admin(AdminRequest::SampleRequests { .. }) => Version::SEVEN,
         Body::Synced(SyncReply::UsageReport(_) | SyncReply::UsageSummary(_)) => Version::SEVEN,
         _ => Version::OLDEST,
     }

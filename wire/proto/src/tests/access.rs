@@ -98,6 +98,7 @@ fn rule(body: &Body) -> (Role, &'static [Identity]) {
             | AdminRequest::AcceptLoss { .. }
             | AdminRequest::DescribeStored
             | AdminRequest::DescribeEvents
+            | AdminRequest::SampleRequests { .. }
             | AdminRequest::Introduce { .. }
             | AdminRequest::DescribeDeparture
             | AdminRequest::Withdraw

@@ -202,6 +202,7 @@ fn admin_name(request: &AdminRequest) -> &'static str {
         AdminRequest::AcceptLoss { .. } => "admin accept loss",
         AdminRequest::Introduce { .. } => "admin meet",
         AdminRequest::DescribeEvents => "admin describe events",
+        AdminRequest::SampleRequests { .. } => "admin sample requests",
         AdminRequest::AttributedChange(_) => "admin attributed change",
         AdminRequest::AttributedInit(_) => "admin attributed init",
         AdminRequest::DescribeStored => "admin describe stored",
@@ -259,6 +260,7 @@ fn admin_reply_name(reply: &AdminReply) -> &'static str {
         AdminReply::LossAccepted => "admin reply loss accepted",
         AdminReply::Introduced => "admin reply met",
         AdminReply::Events(_) => "admin reply events",
+        AdminReply::RequestSample(_) => "admin reply request sample",
         AdminReply::Stored { .. } => "admin reply stored",
     }
 }

@@ -479,6 +479,7 @@ pub(crate) fn bodies() -> Vec<Body> {
         super::notices::samples(),
         super::event_samples::samples(),
         super::usage::samples(),
+        super::request_samples::samples(),
         super::range_samples::ranges(),
         super::range_samples::watches(),
         super::channel_samples::samples(),

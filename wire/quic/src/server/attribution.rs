@@ -85,6 +85,7 @@ fn describe(request: &AdminRequest) -> Option<String> {
         | AdminRequest::DescribeDeparture
         | AdminRequest::DescribeQuarantine
         | AdminRequest::DescribeEvents
+        | AdminRequest::SampleRequests { .. }
         | AdminRequest::Introduce { .. } => None,
     }
 }

@@ -1,5 +1,6 @@
 //! The callbacks through which the network passes messages and connection events to its node.
 
+use crate::server::sampler::RequestSampler;
 use crate::tls::client_certificates::ClientCertificates;
 use crate::tls::identity::Identity;
 use anser_model::NodeId;
@@ -7,6 +8,7 @@ use anser_proto::access::{self, Denial};
 use anser_proto::hello::Hello;
 use anser_proto::{Envelope, Version};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The origin of a batch of messages.
@@ -81,6 +83,11 @@ pub trait InboundSink: Send + Sync + 'static {
 
     /// Where the certificates of clients and operators are recorded, if anywhere.
     fn client_certificates(&self) -> Option<&ClientCertificates> {
+        None
+    }
+
+    /// The sampler to which a new session reports its requests, if any.
+    fn sampler(&self) -> Option<Arc<RequestSampler>> {
         None
     }
 

@@ -3,7 +3,7 @@
 //!
 //! Invariant: every request is authorized. In-flight requests and unsent replies are bounded in count and
 //! bytes; further requests are refused as busy, and so are requests that have waited too long to be read.
-//! Deliberately absent: interpreting requests.
+//! Deliberately absent: interpreting requests, except an operator's request for a sample.
 
 use crate::connection::dial::Streams;
 use crate::connection::handshake::{self, failure_reason};
@@ -13,6 +13,7 @@ use crate::server::authorization::Remote;
 use crate::server::inbound_sink::InboundOrigin;
 use crate::server::old_clients;
 use crate::server::route::refusal;
+use crate::server::sampler::RequestSampler;
 use crate::server::shared::NetworkState;
 use crate::server::shared::sessions::ClientSession;
 use crate::server::stats::{Direction, Traffic};
@@ -24,6 +25,7 @@ use crate::tls::client_certificates::CertificateUse;
 use crate::tls::identity::Kind;
 use crate::tls::verify::certificate_info_of;
 use anser_model::RingVersion;
+use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::drivers::overload::early_refusal;
 use anser_proto::frame::{self, FrameError};
 use anser_proto::hello::Purpose;
@@ -54,6 +56,7 @@ pub(crate) async fn open(
         session: Arc::clone(&session),
         remote,
         worker,
+        sampler: shared.inbound.sampler(),
     });
     let [lane, large] = session.outbox.writers(&handler);
     shared.writers.spawn(lane.run_lane(streams.send));
@@ -97,6 +100,7 @@ struct SessionHandler {
     remote: Remote,
     /// The worker that serves the connection, if any.
     worker: Option<usize>,
+    sampler: Option<Arc<RequestSampler>>,
 }
 
 impl SessionHandler {
@@ -133,6 +137,30 @@ impl SessionHandler {
             Ok(()) => self.session.outbox.lane.wake(),
             Err(_) => self.shared.stats.count_dropped(1),
         }
+    }
+
+    /// Removes the requests for samples from a batch, and answers each in a task of its own.
+    #[cold]
+    fn start_samples(&self, sampler: &Arc<RequestSampler>, batch: &mut Vec<Envelope>) {
+        batch.retain(|request| {
+            let Body::Admin(AdminRequest::SampleRequests { duration_ms }) = request.body else { return true };
+            let mut reply = request.refusal(Refusal::Busy);
+            let sampler = Arc::clone(sampler);
+            let shared = Arc::clone(&self.shared);
+            let connection = self.session.connection.clone();
+            let operator = self.remote.identity.name.clone();
+            tokio::spawn(async move {
+                let sample = tokio::select! {
+                    sample = sampler.sample(&operator, duration_ms) => sample,
+                    _ = connection.closed() => return,
+                };
+                if let Some(sample) = sample {
+                    reply.body = Body::AdminReply(AdminReply::RequestSample(Box::new(sample)));
+                }
+                shared.sessions.send_reply(reply, shared.now(), &shared.stats);
+            });
+            false
+        });
     }
 
     fn address(&self) -> Address {
@@ -187,8 +215,16 @@ impl Handler for SessionHandler {
         self.shared.stats.count(Traffic::Session, Direction::Received, batch.len(), bytes);
         let now = self.shared.now();
         batch.retain(|envelope| self.admit(envelope, now));
+        let mut asks_for_sample = false;
         for envelope in &mut batch {
+            asks_for_sample |= matches!(envelope.body, Body::Admin(AdminRequest::SampleRequests { .. }));
             attribution::attribute(&self.shared, &self.remote, &mut envelope.body);
+        }
+        if let Some(sampler) = &self.sampler {
+            sampler.on_requests(&self.remote.identity.name, &batch);
+            if asks_for_sample {
+                self.start_samples(sampler, &mut batch);
+            }
         }
         if !batch.is_empty() {
             self.shared.inbound.deliver(InboundOrigin::Session(self.session.number), batch);

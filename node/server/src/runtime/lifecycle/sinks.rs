@@ -15,7 +15,7 @@ use anser_model::NodeId;
 use anser_proto::access::{self, Denial};
 use anser_proto::hello::Hello;
 use anser_proto::{Envelope, Role, Version};
-use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink};
+use anser_quic::{ClientCertificates, Identity, InboundOrigin, InboundSink, RequestSampler};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -146,6 +146,10 @@ impl InboundSink for WeakSwitchboard {
 
     fn session_opened(&self, session: u32, identity: &Identity) {
         self.with(|switchboard| switchboard.session_opened(session, identity));
+    }
+
+    fn sampler(&self) -> Option<Arc<RequestSampler>> {
+        self.with(Switchboard::sampler).flatten()
     }
 
     fn session_closed(&self, session: u32) {
