@@ -80,6 +80,7 @@ mod stale_metrics;
 mod stalls;
 mod store_check;
 mod tombstone_gc;
+mod top;
 mod twenty_nodes;
 mod types;
 mod udp_garbage;

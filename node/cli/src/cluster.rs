@@ -23,6 +23,7 @@ mod ring;
 mod risks;
 mod status;
 mod status_json;
+mod top;
 mod wan_advice;
 
 use crate::failure::Failure;
@@ -36,6 +37,8 @@ pub enum ClusterCommand {
     Ring(ring::RingArgs),
     /// Show the latest changes of the cluster, each with its operator or cause
     Events(events::EventsArgs),
+    /// Sample the requests, and show the busiest keys, groups and clients
+    Top(top::TopArgs),
     /// Pause the automatic replacement and removal of dead members
     Maintenance(maintenance::MaintenanceArgs),
     #[command(flatten)]
@@ -67,6 +70,7 @@ impl ClusterCommand {
             ClusterCommand::Status(args) => args.run().await,
             ClusterCommand::Ring(args) => args.run().await,
             ClusterCommand::Events(args) => args.run().await,
+            ClusterCommand::Top(args) => args.run().await,
             ClusterCommand::Maintenance(args) => args.run().await,
             ClusterCommand::Topology(command) => command.run().await,
             ClusterCommand::AutoJoin(args) => args.run().await,

@@ -13,4 +13,5 @@ pub(crate) mod maintenance;
 pub(crate) mod plan;
 pub(crate) mod repair;
 pub(crate) mod risks;
+pub(crate) mod samples;
 pub(crate) mod survey;

@@ -123,6 +123,8 @@ pub use admin::keyspace_sizes::KeyspaceSizes;
 pub use admin::losses::Losses;
 pub use admin::plan::PlannedMember;
 pub use admin::repair::Repair;
+#[doc(hidden)]
+pub use admin::samples::NoSample;
 pub use anser_model::{Key, KeyspaceName, Level};
 pub use anser_proto::client::{ClusterReply, ContextArg, GetReceipt, MemberView, PutReceipt, ShownVersion};
 pub use anser_quic::{BadHostPort, HostPort, Unresolved};

@@ -1,7 +1,11 @@
 //! Progress bars on stderr, shown only on a terminal.
 
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use std::io::IsTerminal;
+use std::time::Duration;
+
+/// The interval between the updates of a bar that shows time.
+const TICK: Duration = Duration::from_millis(100);
 
 /// A progress bar that counts items or bytes up to `length`, or a spinner if the length is unknown.
 pub fn bar(label: &'static str, length: Option<u64>, in_bytes: bool) -> ProgressBar {
@@ -19,6 +23,22 @@ pub fn bar(label: &'static str, length: Option<u64>, in_bytes: bool) -> Progress
     bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
     bar.set_prefix(label);
     bar
+}
+
+/// Awaits `work`, which takes about `duration`, behind a bar that shows the time. The bar is then cleared.
+pub async fn timed<T>(label: &'static str, duration: Duration, work: impl Future<Output = T>) -> T {
+    // This draw target is hidden unless stderr is a terminal.
+    let bar = ProgressBar::with_draw_target(Some(duration.as_millis() as u64), ProgressDrawTarget::stderr());
+    let style = ProgressStyle::with_template("{prefix} [{bar:40}] {elapsed}");
+    let style = style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> ");
+    let bar = bar.with_style(style).with_prefix(label).with_finish(ProgressFinish::AndClear);
+    let mut work = std::pin::pin!(work);
+    loop {
+        bar.set_position(bar.elapsed().min(duration).as_millis() as u64);
+        if let Ok(result) = tokio::time::timeout(TICK, &mut work).await {
+            return result;
+        }
+    }
 }
 
 /// A progress bar for keys whose number is unknown, but whose completed share is known. Cleared on drop.
