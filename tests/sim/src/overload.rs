@@ -118,14 +118,16 @@ mod tests {
         assert!(goodput >= capacity / 2, "{goodput} of {capacity}");
     }
 
-    /// A request that a node refuses in the last third of its time fails, so these nodes refuse none early.
     #[test]
-    fn burst_that_needs_three_quarters_of_its_timeout_does_not_fail_in_the_client() {
-        let scenario = Scenario { clients: 1, ..SCENARIOS[0] };
-        let requests = capacity(scenario, 0) * scenario.timeout_us / SECOND * 3 / 4;
-        let mut world = OverloadWorld::new(scenario, Some(Mechanism::EarlyRefusal), 0);
-        let ended = world.run(Load::Burst { requests }, scenario.timeout_us);
-        assert_eq!(acknowledged(&ended), requests);
+    fn burst_that_needs_three_quarters_of_its_timeout_succeeds() {
+        for name in ["put", "put/500ms", "get"] {
+            let scenario = SCENARIOS.into_iter().find(|scenario| scenario.name == name).unwrap();
+            let scenario = Scenario { clients: 1, ..scenario };
+            let requests = capacity(scenario, 0) * scenario.timeout_us * 3 / 4 / SECOND;
+            let ended =
+                OverloadWorld::new(scenario, None, 0).run(Load::Burst { requests }, scenario.timeout_us);
+            assert_eq!(acknowledged(&ended), requests, "{name}");
+        }
     }
 
     #[test]

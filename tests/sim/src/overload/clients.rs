@@ -238,6 +238,7 @@ impl Clients {
         let State::Queued { node, since, place, mut slice_us, retry, .. } = request.state else { return };
         let connection = &mut self.connections[request.client][node];
         if since < now {
+            request.driver.record_queued();
             slice_us = ConcurrencyLimit::slice_after_wait_us(slice_us, connection.latency_us);
         }
         connection.slots.advance(place, since, now);

@@ -22,6 +22,7 @@ use anser_proto::types::update::needs_probe;
 use anser_proto::{Body, Capability, Role};
 use anser_quic::CallError;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 /// The reply to a cancelled attempt is overdue after this multiple of the node's usual latency.
@@ -48,6 +49,8 @@ pub(super) struct NodeAttempt<'a> {
     pub slice: Duration,
     /// The request's remaining time at `started`.
     pub limit: Duration,
+    /// Set once an attempt of the request has got its slot after a wait.
+    pub has_queued: &'a AtomicBool,
 }
 
 /// The capacity that an attempt holds at its node.
@@ -192,10 +195,11 @@ impl<'a> NodeAttempt<'a> {
         let was_saturated = is_saturated(peer);
         let may_have_long_links = || self.shared.view().may_have_long_links();
         match throttle.slots.take(slice, limit, peer.latency(self.kind()), may_have_long_links).await {
-            Ok(slot) => {
-                let left = if slot.has_waited { self.left() } else { limit };
-                Ok(NodeAdmission { slot: Some(slot), permit: None, left })
+            Ok(slot) if slot.has_waited => {
+                self.has_queued.store(true, Relaxed);
+                Ok(NodeAdmission { slot: Some(slot), permit: None, left: self.left() })
             }
+            Ok(slot) => Ok(NodeAdmission { slot: Some(slot), permit: None, left: limit }),
             Err(unsent) => {
                 // Every further queue would take as long. Thousands of tasks that tried them, or that failed
                 // early and began again, would leave the runtime no time to read the replies.

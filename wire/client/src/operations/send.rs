@@ -23,7 +23,7 @@ use anser_proto::drivers::client_clock::Timestamp;
 use anser_proto::drivers::retry::{Attempt, Cause, OpError, RetryDriver, RetryKind, RetryStep};
 use anser_proto::drivers::site::COPY_TIMEOUT;
 use anser_proto::quorum::catch_up::CopyRequest;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -181,6 +181,7 @@ impl<'a> Sending<'a> {
         request: &mut (dyn FnMut(RequestId, Hlc, bool) -> ClientRequest + Send + Sync),
     ) -> Result<Option<Outcome>, OpError> {
         let Delivery { subject, bytes, .. } = self.delivery;
+        let has_queued = AtomicBool::new(false);
         let mut overdue = Overdue::default();
         loop {
             let answer = match self.driver.next(self.elapsed, self.random.f64()) {
@@ -188,7 +189,9 @@ impl<'a> Sending<'a> {
                     let Some(candidate) = self.site.pick(&candidates.peers, candidate) else {
                         return Err(self.give_up(self.driver.error().clone(), candidates));
                     };
-                    let Some(call) = self.start_call(candidates, candidate, slice, retry) else { continue };
+                    let Some(call) = self.start_call(candidates, candidate, slice, retry, &has_queued) else {
+                        continue;
+                    };
                     let mut request = || request(self.rid, self.issued.hlc, retry);
                     let answer = match subject {
                         Subject::Get(..)
@@ -246,6 +249,9 @@ impl<'a> Sending<'a> {
             if let Some(outcome) = answer.and_then(|answer| self.driver.record(answer)) {
                 return Ok(Some(outcome));
             }
+            if has_queued.load(Ordering::Relaxed) {
+                self.driver.record_queued();
+            }
             self.elapsed = self.started.elapsed();
         }
     }
@@ -256,6 +262,7 @@ impl<'a> Sending<'a> {
         candidate: usize,
         slice: Duration,
         retry: bool,
+        has_queued: &'c AtomicBool,
     ) -> Option<NodeAttempt<'c>>
     where
         'a: 'c,
@@ -278,6 +285,7 @@ impl<'a> Sending<'a> {
             started: self.started + self.elapsed,
             slice,
             limit: self.driver.left(self.elapsed),
+            has_queued,
         })
     }
 

@@ -338,6 +338,13 @@ impl RetryDriver {
         self.pass.policy.record(attempt)
     }
 
+    /// Records that an attempt has waited for a slot of the client's
+    /// [limit](crate::drivers::overload::ConcurrencyLimit), and has got one. After a refusal, the request is
+    /// then repeated until shortly before its timeout.
+    pub fn record_queued(&mut self) {
+        self.pass.policy.record_queued();
+    }
+
     /// Records that an attempt of a linearizable request has timed out, but stays open. The caller records
     /// its late reply only if that is [decided](Attempt::is_decided).
     pub fn record_overdue(&mut self) {

@@ -47,6 +47,9 @@ const ATTEMPT_MIN: Duration = Duration::from_millis(2);
 /// After a refusal as overloaded, an attempt needs the timeout divided by this number, or at most
 /// [`ATTEMPT_FIRST_MAX`]. With less time it would time out, and turn a failure into an unknown outcome.
 const OVERLOADED_PARTS: u32 = 3;
+/// The same for an operation that has waited in its client's queue. That queue keeps the node's latency low,
+/// and the last requests of a burst leave it with little time.
+const QUEUED_OVERLOADED_PARTS: u32 = 16;
 /// The first backoff. It doubles each time.
 const BACKOFF_FIRST_MS: u64 = 4;
 /// The longest backoff.
@@ -74,6 +77,8 @@ pub(super) struct RetryPolicy {
     wait_due: bool,
     /// Whether the last attempt was refused as overloaded.
     is_overloaded: bool,
+    /// Whether any attempt has got its slot only after a wait in the client.
+    has_queued: bool,
     /// The time that the last attempt was given.
     slice: Duration,
     /// The time that was left at the start of the last attempt.
@@ -104,6 +109,7 @@ impl RetryPolicy {
             waits: 0,
             wait_due: false,
             is_overloaded: false,
+            has_queued: false,
             slice: Duration::ZERO,
             left_before: Duration::ZERO,
             has_final_report: false,
@@ -141,6 +147,11 @@ impl RetryPolicy {
         self.next(left, jitter)
     }
 
+    /// Records that an attempt has got its slot only after a wait in the client.
+    pub fn record_queued(&mut self) {
+        self.has_queued = true;
+    }
+
     /// Allows no further attempt.
     pub fn stop(&mut self) {
         self.denied = true;
@@ -161,7 +172,8 @@ impl RetryPolicy {
         }
         self.timeout = self.timeout.max(left);
         let has_failed_so_far = self.is_overloaded && !self.error.maybe_applied;
-        if has_failed_so_far && left < ATTEMPT_FIRST_MAX.min(self.timeout / OVERLOADED_PARTS) {
+        let parts = if self.has_queued { QUEUED_OVERLOADED_PARTS } else { OVERLOADED_PARTS };
+        if has_failed_so_far && left < ATTEMPT_FIRST_MAX.min(self.timeout / parts) {
             return RetryStep::Wait(left);
         }
         if self.wait_due {

@@ -149,6 +149,21 @@ fn overloaded_nodes_get_long_attempts_and_none_that_would_time_out() {
 }
 
 #[test]
+fn refused_request_that_has_queued_is_repeated_until_shortly_before_its_timeout() {
+    for (has_queued, left_ms, is_repeated) in [(false, 300, false), (true, 300, true), (true, 100, false)] {
+        let mut policy = RetryPolicy::new(3, 0);
+        policy.next(2 * SECOND, 0.0);
+        if has_queued {
+            policy.record_queued();
+        }
+        policy.record(Attempt::Overloaded);
+        let left = Duration::from_millis(left_ms);
+        let RetryStep::Wait(wait) = policy.next(left, 0.0) else { panic!("a refusal is followed by a wait") };
+        assert_eq!(matches!(policy.next(left - wait, 0.0), RetryStep::Try { .. }), is_repeated, "{left_ms}");
+    }
+}
+
+#[test]
 fn unknown_outcome_is_retried_to_the_end_despite_overload() {
     let mut policy = RetryPolicy::new(3, 0);
     policy.next(SECOND * 2, 0.0);
