@@ -103,7 +103,7 @@ impl<'a> OutageWait<'a> {
         let shared_end = session.record_worker_failure();
         // Slow attempts could look like separate outages.
         let usual_end = *self.worker_ends_at.get_or_insert(shared_end);
-        let is_unlimited = waits_for_room || session.waits_for_held_job();
+        let is_unlimited = waits_for_room || session.does_host_run_rq_job();
         let ends_at = if is_unlimited { Instant::now() + DELAY_WAIT_MAX } else { usual_end };
         self.pause(ends_at, Sequel::Nothing).await?;
         session.waits.restart();
@@ -134,7 +134,8 @@ impl<'a> OutageWait<'a> {
             session.removals.waiting_writes.update(|count| count + 1);
         }
         // Only the connection limits this wait.
-        if self.ends_at.is_some() && (sequel.has_only_copy() || session.waits_for_held_job()) {
+        let is_for_rq = || self.worker_scope != WorkerScope::Nothing && session.does_host_run_rq_job();
+        if self.ends_at.is_some() && (sequel.has_only_copy() || is_for_rq()) {
             return Some(Instant::now() + DELAY_WAIT_MAX);
         }
         self.ends_at
@@ -152,7 +153,7 @@ impl<'a> OutageWait<'a> {
     /// Returns whether another attempt may follow.
     async fn sleep(&self, ends_at: Instant, sequel: Sequel) -> bool {
         let session = self.session;
-        if Instant::now() + PAUSE >= ends_at {
+        if Instant::now() + PAUSE >= ends_at || session.store().is_removed() {
             return false;
         }
         let stalls = session.store().sockets().detector();

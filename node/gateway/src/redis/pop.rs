@@ -7,7 +7,7 @@ use crate::redis::blocked::turn::HeldTurn;
 use crate::redis::blocked::{OUTAGE_MAX, Places, PopKind, QueueDemand};
 use crate::redis::long_locks::LongLockWait;
 use crate::redis::precedence::Precedence;
-use crate::redis::requeue::pop_or_requeue;
+use crate::redis::requeue::RequeuingPop;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -42,11 +42,11 @@ pub(super) struct AttemptTiming<'a> {
 pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Result<Frame, StoreError> {
     session.check(&pop.command)?;
     let may_requeue = pop.blocking != Blocking::No && session.is_linearizable();
+    let requeuing = may_requeue.then(|| RequeuingPop::new(session, &pop.command, arrival));
     let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
-        let reply = if may_requeue {
-            pop_or_requeue(session, key, &pop.command, timing.start_by, timing.persistence).await?
-        } else {
-            execute(session, key, &pop.command, timing).await?
+        let reply = match &requeuing {
+            Some(requeuing) => requeuing.attempt(key, timing.start_by, timing.persistence).await?,
+            None => execute(session, key, &pop.command, timing).await?,
         };
         Ok(pop.frame(key, reply))
     };

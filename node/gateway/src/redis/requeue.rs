@@ -15,66 +15,132 @@ use crate::store::{Persistence, StoreError};
 use anser_model::state::register::ASKING_MS_MAX;
 use anser_model::types::operation::{Command, Comparison, ListCommand, Presence, Reply, SortedSetCommand};
 use anser_model::{Key, backoff};
+use bytes::Bytes;
+use std::pin::pin;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// The range of the pause between two attempts to requeue.
 const PAUSE_MS_FIRST: u64 = 25;
 const PAUSE_MS_MAX: u64 = 1_000;
 /// The elements are dropped if their key accepts no push for as long as a pop is asked for.
 const REQUEUE_TIME_MAX: Duration = Duration::from_millis(ASKING_MS_MAX);
+/// A pop may remove more than one command may add, so its elements return in parts of this size.
+const PART_BYTES_MAX: usize = 512 << 10;
+/// The size of an element beyond its data.
+const ELEMENT_BYTES: usize = 16;
 
-/// Executes one attempt of a blocking pop in a linearizable keyspace. Fails if it has requeued its elements.
-pub(super) async fn pop_or_requeue(
-    session: &Session,
-    key: &Key,
-    pop: &Command,
-    start_by: Instant,
-    persistence: Persistence<'_>,
-) -> Result<Reply, StoreError> {
-    let started = Instant::now();
-    let persistence = Persistence { has_client: Some(&|| true), ..persistence };
-    let mut replies =
-        session.execute_persistently(key.clone(), vec![pop.clone()], start_by, persistence).await?;
-    let reply = replies.pop().ok_or_else(unexpected_reply)?;
-    if !has_given_up(session, started).await {
-        return Ok(reply);
-    }
-    let Some(push) = inverse(pop, &reply) else { return Ok(reply) };
-    // Boxed, so that it does not enlarge the future of every pop.
-    report(session, Box::pin(requeue(session, key, push)).await);
-    Err(StoreError::Unknown("its connection ended first".to_owned()))
+/// A blocking pop in a linearizable keyspace.
+pub(super) struct RequeuingPop<'a> {
+    session: &'a Session,
+    command: &'a Command,
+    /// From this time on, the end of the input means that the client has given up. Before, it may have closed
+    /// only its sending side, unless its library is known never to do that.
+    late_at: Instant,
 }
 
-/// A client that has closed only its sending side looks the same as one that has left. It still gets a prompt
-/// reply, unless its library is known never to do that.
-async fn has_given_up(session: &Session, started: Instant) -> bool {
-    let is_late = started.elapsed() >= session.store().config().request_timeout;
-    if is_late {
-        // After a stall of the process, the connection learns only later that its client has left.
-        Box::pin(session.store().outwait_stall()).await;
+impl<'a> RequeuingPop<'a> {
+    /// Starts a pop that was read at `arrival`.
+    pub(super) fn new(session: &'a Session, command: &'a Command, arrival: Instant) -> RequeuingPop<'a> {
+        // A pipeline may have been sent long before the turn of its pop, and together with its end.
+        let since = if session.is_known_connected() { arrival } else { Instant::now() };
+        RequeuingPop { session, command, late_at: since + session.store().config().request_timeout }
     }
-    session.parted.is_cancelled() && (is_late || !session.may_give_up_silently())
+
+    /// Executes one attempt. Fails if the client gives up meanwhile.
+    pub(super) async fn attempt(
+        &self,
+        key: &Key,
+        start_by: Instant,
+        persistence: Persistence<'_>,
+    ) -> Result<Reply, StoreError> {
+        let session = self.session;
+        let persistence = Persistence { has_client: Some(&|| true), ..persistence };
+        let commands = vec![self.command.clone()];
+        let mut popping = pin!(session.execute_persistently(key.clone(), commands, start_by, persistence));
+        let prompt_result = tokio::select! {
+            biased;
+            result = popping.as_mut() => Some(result),
+            () = self.client_gives_up() => None,
+        };
+        let has_given_up = prompt_result.is_none() || self.has_client_given_up().await;
+        if has_given_up {
+            // This key may stay unavailable for long, which must not stop the writers of other keys.
+            session.drop_writes_except(key);
+        }
+        let mut replies = match prompt_result {
+            Some(result) => result?,
+            None => popping.await?,
+        };
+        let reply = replies.pop().ok_or_else(unexpected_reply)?;
+        if !has_given_up {
+            return Ok(reply);
+        }
+        for push in inverse(self.command, reply) {
+            // Boxed, so that it does not enlarge the future of every pop.
+            report(session, Box::pin(requeue(session, key, push)).await);
+        }
+        Err(StoreError::Unknown("its connection ended first".to_owned()))
+    }
+
+    async fn client_gives_up(&self) {
+        self.session.parted.cancelled().await;
+        if self.session.may_give_up_silently() {
+            sleep_until(self.late_at).await;
+        }
+    }
+
+    async fn has_client_given_up(&self) -> bool {
+        let session = self.session;
+        let is_late = Instant::now() >= self.late_at;
+        if is_late {
+            // After a stall of the process, the connection learns only later that its client has left.
+            session.store().outwait_stall().await;
+        }
+        session.parted.is_cancelled() && (is_late || !session.may_give_up_silently())
+    }
 }
 
-/// The command that undoes a pop; `None` if the pop has removed nothing.
-fn inverse(pop: &Command, reply: &Reply) -> Option<Command> {
+/// The commands that undo a pop. There are none if it has removed nothing.
+fn inverse(pop: &Command, reply: Reply) -> Vec<Command> {
     match (pop, reply) {
-        (Command::List(ListCommand::Pop { from, .. }), Reply::Items(items)) if !items.is_empty() => {
-            let items = items.iter().rev().cloned().collect();
-            Some(Command::List(ListCommand::Push { end: *from, items, needs_key: false }))
+        (Command::List(ListCommand::Pop { from, .. }), Reply::Items(mut items)) => {
+            items.reverse();
+            let push = |items| Command::List(ListCommand::Push { end: *from, items, needs_key: false });
+            split(items, Bytes::len).into_iter().map(push).collect()
         }
-        (Command::SortedSet(_), Reply::Scored(members)) if !members.is_empty() => {
-            Some(Command::SortedSet(SortedSetCommand::Add {
-                members: members.clone(),
-                // A member that has been added again keeps its new score.
-                presence: Presence::Absent,
-                comparison: Comparison::Any,
-                counts_changed: false,
-            }))
+        (Command::SortedSet(_), Reply::Scored(members)) => {
+            let add = |members| {
+                Command::SortedSet(SortedSetCommand::Add {
+                    members,
+                    // A member that has been added again keeps its new score.
+                    presence: Presence::Absent,
+                    comparison: Comparison::Any,
+                    counts_changed: false,
+                })
+            };
+            split(members, |(member, _)| member.len()).into_iter().map(add).collect()
         }
-        _ => None,
+        _ => Vec::new(),
     }
+}
+
+/// Splits elements into parts of at most [`PART_BYTES_MAX`]. A larger element is a part of its own.
+fn split<T>(elements: Vec<T>, bytes_of: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let mut parts: Vec<Vec<T>> = Vec::new();
+    let mut part_bytes = 0;
+    for element in elements {
+        let bytes = bytes_of(&element) + ELEMENT_BYTES;
+        part_bytes += bytes;
+        match parts.last_mut() {
+            Some(part) if part_bytes <= PART_BYTES_MAX => part.push(element),
+            _ => {
+                parts.push(vec![element]);
+                part_bytes = bytes;
+            }
+        }
+    }
+    parts
 }
 
 /// Repeats the push until it has an effect. It is a move, so it gets a definite answer and nearly full disks
@@ -99,7 +165,7 @@ async fn requeue(session: &Session, key: &Key, push: Command) -> Result<(), Stor
         }
         // The pops and deletes that free the space must not wait for this push.
         if lacks_room {
-            session.finish_writes(key);
+            session.abandonment.take();
         }
         sleep(Duration::from_millis(backoff(PAUSE_MS_FIRST, PAUSE_MS_MAX, failures))).await;
         failures = failures.saturating_add(1);

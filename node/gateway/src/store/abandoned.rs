@@ -190,6 +190,11 @@ impl Abandonment {
     pub(crate) fn finish(&self, target: &WriteTarget, count: usize) {
         lock(&self.all.table).finish(self.number, target, count);
     }
+
+    /// Records that it will write only one target any more.
+    pub(crate) fn finish_all_except(&self, target: &WriteTarget) {
+        lock(&self.all.table).finish_all_except(self.number, target);
+    }
 }
 
 impl Drop for Abandonment {

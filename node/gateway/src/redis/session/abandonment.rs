@@ -118,6 +118,14 @@ impl Session {
         }
     }
 
+    /// Drops the commands behind the running barrier, and records that it will write only this key.
+    pub(crate) fn drop_writes_except(&self, key: &Key) {
+        self.has_quit.set(true);
+        if let (Ok(keyspace), Some(abandonment)) = (self.keyspace(), &*self.abandonment.borrow()) {
+            abandonment.finish_all_except(&WriteTarget::Key(keyspace.id, key.clone()));
+        }
+    }
+
     /// Waits, until `start_by`, for the abandoned writes to the keys of the running barrier.
     pub(crate) async fn outwait_abandoned_for_barrier(&self, start_by: Instant) -> Result<(), StoreError> {
         let writes = self.barrier_writes.borrow().clone();

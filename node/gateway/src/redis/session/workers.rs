@@ -53,6 +53,8 @@ struct HostState {
     /// The number of those jobs that it *holds*: no [`JobRecord`] has arrived for them. RQ holds a job while
     /// it runs. Celery holds one until it has read the reply to its pop, which may have to outwait an outage.
     held_jobs: usize,
+    /// The number of the jobs of RQ among those of its connections.
+    rq_jobs: usize,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
@@ -64,6 +66,7 @@ impl HostState {
             pop_attempts: 0,
             connections_with_job: 0,
             held_jobs: 0,
+            rq_jobs: 0,
             remembered_until: Instant::now(),
         }
     }
@@ -73,8 +76,9 @@ impl HostState {
     }
 
     /// A worker that pops again, or leaves, no longer holds its previous job.
-    fn release_job(&mut self) {
+    fn release_job(&mut self, is_rq: bool) {
         self.connections_with_job -= 1;
+        self.rq_jobs -= usize::from(is_rq);
         self.held_jobs = self.held_jobs.min(self.connections_with_job);
     }
 }
@@ -100,6 +104,8 @@ struct BlockedConnection {
     host: WorkerHost,
     /// Whether its latest blocking pop or move has returned a job.
     has_job: bool,
+    /// Whether that command was for queues of RQ.
+    is_rq: bool,
 }
 
 /// What one connection knows about its worker.
@@ -107,8 +113,6 @@ struct BlockedConnection {
 pub(super) struct SessionWorker {
     /// Set once it has blocked for a job.
     blocked: RefCell<Option<BlockedConnection>>,
-    /// Whether its latest blocking pop or move was for a queue of RQ.
-    is_rq: Cell<bool>,
     /// Set while a [`PopAttempt`] exists.
     is_popping: Cell<bool>,
     /// The first failure of its current pipeline in the current outage.
@@ -159,7 +163,7 @@ impl WorkerHosts {
 impl BlockedConnection {
     fn new(hosts: &Arc<WorkerHosts>, host: WorkerHost) -> BlockedConnection {
         hosts.update(host, |state| state.connections += 1);
-        BlockedConnection { hosts: Arc::clone(hosts), host, has_job: false }
+        BlockedConnection { hosts: Arc::clone(hosts), host, has_job: false, is_rq: false }
     }
 
     fn take_job(&mut self) {
@@ -168,12 +172,13 @@ impl BlockedConnection {
         self.hosts.update(self.host, |state| {
             state.connections_with_job += 1;
             state.held_jobs += 1;
+            state.rq_jobs += usize::from(self.is_rq);
         });
     }
 
     fn release_job(&mut self) {
         if std::mem::take(&mut self.has_job) {
-            self.hosts.update(self.host, HostState::release_job);
+            self.hosts.update(self.host, |state| state.release_job(self.is_rq));
         }
     }
 }
@@ -201,11 +206,11 @@ impl Session {
     /// Records that the client blocks for a job.
     pub(crate) fn record_blocking_pop(&self, queues: &[Key]) {
         let Some(host) = self.worker_host() else { return };
-        self.worker.is_rq.set(queues.iter().all(is_rq_key));
-        match &mut *self.worker.blocked.borrow_mut() {
-            Some(blocked) if blocked.host == host => blocked.release_job(),
-            blocked => *blocked = Some(BlockedConnection::new(&self.service.workers, host)),
-        }
+        let mut blocked = self.worker.blocked.borrow_mut();
+        blocked.take_if(|blocked| blocked.host != host);
+        let blocked = blocked.get_or_insert_with(|| BlockedConnection::new(&self.service.workers, host));
+        blocked.release_job();
+        blocked.is_rq = queues.iter().all(is_rq_key);
     }
 
     /// Records an attempt of a blocking pop or move, until the result is dropped.
@@ -226,15 +231,15 @@ impl Session {
         self.with_host_state(|state| state.pop_attempts > 0 || state.holds_job()).unwrap_or(false)
     }
 
-    /// Whether a worker on the client's host holds a job of the client's keyspace. The client's commands then
-    /// wait without a limit, since RQ fails the job and exits if one of its connections closes.
-    pub(crate) fn waits_for_held_job(&self) -> bool {
-        self.with_host_state(|state| state.holds_job()).unwrap_or(false)
+    /// Whether RQ runs a job of the client's keyspace on the client's host. The client's commands then wait
+    /// without a limit, since RQ fails the job and exits if one of its connections closes.
+    pub(crate) fn does_host_run_rq_job(&self) -> bool {
+        self.with_host_state(|state| state.rq_jobs > 0).unwrap_or(false)
     }
 
     /// Whether the connection is the one on which a worker of RQ takes its jobs.
     pub(crate) fn is_rq_worker(&self) -> bool {
-        self.worker.is_rq.get()
+        self.worker.blocked.borrow().as_ref().is_some_and(|blocked| blocked.is_rq)
     }
 
     /// Whether a worker on the client's host holds a job, in whichever keyspace.
@@ -286,7 +291,7 @@ impl Session {
                 has_blocked
                     || !self.would_move_after_error()
                     || self.stays_for_job()
-                    || self.waits_for_held_job()
+                    || self.does_host_run_rq_job()
             }
         };
         is_in_scope && self.is_known_connected() && self.is_on_worker_host()

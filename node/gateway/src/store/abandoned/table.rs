@@ -136,6 +136,14 @@ impl EntryTable {
         }
     }
 
+    /// Releases all targets of an entry except one.
+    pub(super) fn finish_all_except(&mut self, number: u64, kept: &WriteTarget) {
+        let targets = self.entries.get(&number).map_or(Vec::new(), |entry| entry.targets.clone());
+        for target in targets.iter().filter(|target| *target != kept) {
+            self.release(number, target);
+        }
+    }
+
     fn release(&mut self, number: u64, target: &WriteTarget) {
         let Some(holds) = self.holds.get_mut(target) else { return };
         holds.remove(&number);

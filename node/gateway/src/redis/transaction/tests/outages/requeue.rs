@@ -37,6 +37,36 @@ fn job_of_a_worker_that_gives_up_in_an_outage_returns_to_its_place() {
 }
 
 #[test]
+fn job_returns_if_a_prompt_attempt_takes_it_after_earlier_ones_have_failed() {
+    run(async |worker, other, outage| {
+        outage.begin(Onset::Refusal, 5);
+        send(worker, "BLPOP jobs 1\n").await;
+        while !worker.fake.batches.take().concat().iter().any(|request| outage.strike(request).is_none()) {
+            worker.fake.delay.set(Duration::from_millis(300));
+            sleep(Duration::from_millis(50)).await;
+        }
+        worker.stream.shutdown().await.unwrap();
+        assert!(remaining_output(worker).await.starts_with("-UNKNOWN"));
+        assert_eq!(other.run("LRANGE jobs 0 -1").await, items(&["a", "b"]));
+    });
+}
+
+#[test]
+fn large_pop_returns_in_parts_that_keep_its_order() {
+    run(async |worker, other, outage| {
+        for letter in ["x", "y", "z"] {
+            other.run(&format!("RPUSH jobs{}", format!(" {}", letter.repeat(1000)).repeat(60))).await;
+            other.call(vec!["RPUSH".into(), "jobs".into(), letter.repeat(300_000).into()]).await;
+        }
+        let before = other.run("LRANGE jobs 0 -1").await;
+        outage.begin(Onset::LostReply, 40);
+        give_up(worker, "BLMPOP 1 1 jobs LEFT COUNT 1000", 5).await;
+        remaining_output(worker).await;
+        assert!(other.run("LRANGE jobs 0 -1").await == before);
+    });
+}
+
+#[test]
 fn member_of_a_sorted_set_returns_with_its_score() {
     run(async |worker, other, outage| {
         other.run("ZADD ranked 1 a 2 b").await;
@@ -106,12 +136,24 @@ fn job_that_waits_for_disk_space_lets_other_workers_drain_its_queue() {
         other.run("RPUSH jobs a b").await;
         is_full.set(true);
         worker.fake.delay.set(Duration::from_millis(1500));
-        give_up(&mut worker, "BLPOP jobs 1", 1).await;
+        give_up(&mut worker, "BLPOP jobs other 1", 1).await;
         worker.fake.delay.set(Duration::ZERO);
         sleep(Duration::from_secs(5)).await;
-        assert_eq!(other.run("LPOP jobs").await, Frame::bulk("b"));
+        assert_eq!(other.run("BLPOP jobs other 1").await, popped("b"));
         is_full.set(false);
         remaining_output(&mut worker).await;
         assert_eq!(other.run("LRANGE jobs 0 -1").await, items(&["a"]));
+    });
+}
+
+#[test]
+fn pop_that_stays_in_doubt_delays_no_write_of_its_other_keys() {
+    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "silent").then_some(Fault::LostReply);
+    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
+        give_up(&mut worker, "BLPOP silent healthy 1\nDEL behind", 5).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(other.run("RPUSH healthy a").await, Frame::Integer(1));
+        assert_eq!(other.run("RPUSH behind a").await, Frame::Integer(1));
+        assert!(is_error(&other.run("DEL silent").await, "TRYAGAIN"));
     });
 }

@@ -28,12 +28,6 @@ async fn start_worker(popper: &mut Client<'_>, child: &mut Client<'_>) {
     sleep(Duration::from_secs(160)).await;
 }
 
-/// Like [`start_worker`], for a worker that has finished its job.
-async fn start_idle_worker(popper: &mut Client<'_>, child: &mut Client<'_>) {
-    start_worker(popper, child).await;
-    popper.run("BRPOP empty 1").await;
-}
-
 #[test]
 fn command_of_a_worker_outwaits_an_outage() {
     let cases = [
@@ -165,9 +159,9 @@ fn overloaded_node_sheds_only_the_commands_of_other_clients() {
 }
 
 #[test]
-fn block_after_a_removal_closes_the_connection_of_an_idle_worker_at_its_limit() {
+fn block_after_a_removal_closes_the_connection_of_a_worker_at_its_limit() {
     run(async |popper, child, outage| {
-        start_idle_worker(popper, child).await;
+        start_worker(popper, child).await;
         child.run("RPOP jobs").await;
         outage.begin(Onset::Refusal, 1000);
         send(child, "MULTI\nZREM index job\nHDEL unacked job\nEXEC\n").await;
@@ -252,7 +246,7 @@ fn worker_gets_the_error_that_its_library_takes_for_a_lost_connection() {
 #[test]
 fn commands_of_a_pipeline_share_the_limit_of_the_wait() {
     run(async |popper, child, outage| {
-        start_idle_worker(popper, child).await;
+        start_worker(popper, child).await;
         outage.begin(Onset::Refusal, 1000);
         let sent = Instant::now();
         send(child, &String::from_iter((0..200).map(|key| format!("GET {key}\r\n")))).await;
@@ -356,10 +350,10 @@ fn other_clients_fail_at_the_usual_time() {
 }
 
 #[test]
-fn connection_of_an_idle_worker_closes_at_the_limit_of_its_wait() {
+fn connection_of_a_worker_closes_at_the_limit_of_its_wait() {
     for input in ["LLEN jobs\n", "MULTI\nINCR a\nEXEC\n", "MULTI\nINCR a\nINCR b\nEXEC\n"] {
         run(async |popper, child, outage| {
-            start_idle_worker(popper, child).await;
+            start_worker(popper, child).await;
             outage.begin(Onset::Refusal, 1000);
             let sent = Instant::now();
             send(child, input).await;

@@ -1,8 +1,9 @@
 //! A worker of RQ survives any outage, a write in doubt and full disks.
 
 use super::super::super::threads::{Fault, run_with_faults};
-use super::super::{HANDSHAKE, Onset, is_error, request, run};
-use super::start_worker;
+use super::super::{Client, HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
+use super::sentinel::refer;
+use crate::redis::session::sentinel::monitor;
 use anser_model::types::operation::Command;
 use anser_proto::client::Failure;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -10,14 +11,23 @@ use anser_resp::Frame;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
+
+/// Lets one connection take a job. The other belongs to the process that runs it.
+async fn start_worker(popper: &mut Client<'_>, child: &mut Client<'_>) {
+    popper.run(HANDSHAKE).await;
+    child.run(HANDSHAKE).await;
+    child.run("RPUSH rq:queue:default a").await;
+    popper.run("BLMOVE rq:queue:default rq:queue:default:intermediate LEFT RIGHT 1").await;
+    sleep(Duration::from_secs(160)).await;
+}
 
 #[test]
 fn host_that_runs_a_job_outwaits_an_outage_of_any_length() {
     run(async |popper, child, outage| {
         start_worker(popper, child).await;
         outage.begin(Onset::Refusal, 1000);
-        assert_eq!(child.run("LLEN jobs").await, Frame::Integer(1));
+        assert_eq!(child.run("LLEN jobs").await, Frame::Integer(2));
         outage.begin(Onset::Refusal, 1000);
         assert_eq!(popper.run("INCR count").await, Frame::Integer(1));
         outage.begin(Onset::Refusal, 1000);
@@ -27,10 +37,40 @@ fn host_that_runs_a_job_outwaits_an_outage_of_any_length() {
 }
 
 #[test]
+fn client_of_sentinel_outwaits_an_outage_of_any_length_while_its_host_runs_a_job() {
+    run(async |popper, child, outage| {
+        tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
+        refer(outage);
+        start_worker(popper, child).await;
+        outage.begin(Onset::Refusal, 1000);
+        child.fake.is_serving.set(false);
+        assert_eq!(child.run("HSET job state finished").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn wait_has_a_limit_once_the_job_has_ended_or_the_node_has_left_its_cluster() {
+    for is_removed in [false, true] {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            if is_removed {
+                child.fake.mailboxes.set_removed();
+            } else {
+                popper.run("BLPOP rq:queue:default 1").await;
+            }
+            outage.begin(Onset::Refusal, 1000);
+            send(child, "LLEN jobs\r\n").await;
+            assert_eq!(remaining_output(child).await, "");
+        });
+    }
+}
+
+#[test]
 fn block_just_after_the_pop_of_a_job_outwaits_an_outage_of_any_length() {
     run(async |worker, _, outage| {
         worker.run(HANDSHAKE).await;
-        worker.run("BLPOP jobs 1").await;
+        worker.run("RPUSH rq:queue:default a").await;
+        worker.run("BLPOP rq:queue:default rq:queue:other 1").await;
         outage.begin(Onset::Refusal, 1000);
         let reply = worker.exec(["INCR a", "INCR b"].map(request)).await;
         assert_eq!(reply, Frame::Array(vec![Frame::Integer(1); 2]));
@@ -72,15 +112,15 @@ fn only_the_connection_of_a_worker_of_rq_waits_for_disk_space() {
             worker.run(HANDSHAKE).await;
             producer.run(HANDSHAKE).await;
             worker.run(&format!("BLPOP {queue} 1")).await;
-            let fill_disks = || full_until.set(Some(Instant::now() + Duration::from_secs(200)));
-            fill_disks();
+            let fill_disks = |seconds| full_until.set(Some(Instant::now() + Duration::from_secs(seconds)));
+            fill_disks(200);
             assert!(is_error(&producer.run("RPUSH rq:queue:default a").await, "OOM"), "{queue}");
             assert_eq!(
                 worker.run("HSET rq:worker:w state idle").await == Frame::Integer(1),
                 waits,
                 "{queue}"
             );
-            fill_disks();
+            fill_disks(60);
             let reply = worker.exec(["SADD rq:workers w", "SADD rq:queues q"].map(request)).await;
             assert_eq!(reply == Frame::Array(vec![Frame::Integer(1); 2]), waits, "{queue}: {reply:?}");
         });

@@ -1,8 +1,8 @@
 //! A worker that has come through Sentinel stays at a failing node while it may hold a job.
 
 use super::super::super::job_record;
-use super::super::{HANDSHAKE, Onset, Outage, is_error, remaining_output, run, send};
-use super::{start_idle_worker, start_worker};
+use super::super::{Client, HANDSHAKE, Onset, Outage, is_error, remaining_output, run, send};
+use super::start_worker;
 use crate::redis::session::sentinel::monitor;
 use anser_proto::gateway::Visitor;
 use anser_resp::Frame;
@@ -11,10 +11,16 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep};
 
 /// Lets the next connection that uses data count as a client of Sentinel.
-fn refer(outage: &Outage) {
+pub(super) fn refer(outage: &Outage) {
     let service = outage.service.upgrade().unwrap();
     let host = service.store.config().reported_address().ip();
     service.sentinel.refer_backdated(Visitor { host, library: "redis-py".into() });
+}
+
+/// Like [`start_worker`], for a worker that has finished its job.
+async fn start_idle_worker(popper: &mut Client<'_>, child: &mut Client<'_>) {
+    start_worker(popper, child).await;
+    popper.run("BRPOP empty 1").await;
 }
 
 /// Begins an outage of 40 s, which Sentinel has noticed.
@@ -57,19 +63,6 @@ fn client_of_sentinel_waits_on_any_connection_while_its_host_runs_a_job() {
             assert_eq!(child.run("HSET job state finished").await, Frame::Integer(1), "{pop}");
         });
     }
-}
-
-#[test]
-fn client_of_sentinel_outwaits_an_outage_of_any_length_while_its_host_runs_a_job() {
-    run(async |child, popper, outage| {
-        tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
-        refer(outage);
-        start_worker(popper, child).await;
-        child.run("LLEN jobs").await;
-        outage.begin(Onset::Refusal, 1000);
-        child.fake.is_serving.set(false);
-        assert_eq!(child.run("HSET job state finished").await, Frame::Integer(1));
-    });
 }
 
 #[test]
