@@ -143,6 +143,23 @@ tests:
               summary: "n1 has only 1.5GiB of disk space free"
               what_to_do: "Below anser_disk_reserve_bytes, the node serves only reads and deletes. Free some space; writes resume automatically. At 0 the disk may be read-only; check the kernel log."
 
+  - name: a keyspace that stays full pages once for all its nodes
+    interval: 1m
+    input_series:
+      - {series: 'anser_keyspace_full{job="anser", instance="n1", keyspace="logs", limit="quota"}', values: '0x5 1x2 0x10 1x20'}
+      - {series: 'anser_keyspace_full{job="anser", instance="n2", keyspace="logs", limit="quota"}', values: '0x19 1x20'}
+      - {series: 'anser_keyspace_full{job="anser", instance="n1", keyspace="logs", limit="margin"}', values: '0x40'}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: AnserKeyspaceFull}
+      - {eval_time: 18m, alertname: AnserKeyspaceFull}
+      - eval_time: 30m
+        alertname: AnserKeyspaceFull
+        exp_alerts:
+          - exp_labels: {severity: page, keyspace: logs, limit: quota}
+            exp_annotations:
+              summary: "keyspace logs refuses writes, because it has reached its quota on 2 of the nodes"
+              what_to_do: "Delete keys. For a quota, you can also raise it with `anser keyspace alter --quota`. For the margin, you can also add disk space. See deploy/docs/quotas.md."
+
   - name: index memory that crowds out the block cache alerts
     interval: 1m
     input_series:

@@ -348,6 +348,14 @@ groups:
           summary: "{{ $labels.instance }} has only {{ $value | humanize1024 }}B of disk space free"
           what_to_do: "Below anser_disk_reserve_bytes, the node serves only reads and deletes. Free some space; writes resume automatically. At 0 the disk may be read-only; check the kernel log."
 
+      - alert: AnserKeyspaceFull
+        expr: count by (keyspace, limit) (anser_keyspace_full{job="anser"} == 1)
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "keyspace {{ $labels.keyspace }} refuses writes, because it has reached its {{ $labels.limit }} on {{ $value }} of the nodes"
+          what_to_do: "Delete keys. For a quota, you can also raise it with `anser keyspace alter --quota`. For the margin, you can also add disk space. See deploy/docs/quotas.md."
+
       - alert: AnserManyKeysForMemory
         expr: >-
           sum by (instance) (anser_index_bytes{job="anser"}) + sum by (instance) (anser_tree_bytes{job="anser"})

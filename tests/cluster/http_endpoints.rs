@@ -126,6 +126,7 @@ const GAUGES: &[(&str, Labels)] = &[
     ("anser_sstables", &[("shard", &["0"])]),
     ("anser_table_bytes", &[("shard", &["0"])]),
     ("anser_keyspace_bytes", &[("keyspace", &["default"])]),
+    ("anser_keyspace_full", &[("keyspace", &["default"]), ("limit", &["quota", "margin"])]),
     ("anser_stubs", &[("shard", &["0"])]),
     ("anser_expired_bytes", &[("shard", &["0"])]),
     ("anser_tombstone_gc_paused_seconds", &[("cause", &["member_down", "refused", "slow_link", "no_reply"])]),

@@ -58,6 +58,7 @@ mod non_members;
 mod opening;
 mod protocol_upgrade;
 mod quarantine;
+mod quotas;
 mod rebuild;
 mod reconcile;
 mod redis;

@@ -17,7 +17,8 @@ pub(crate) struct CompactionCandidate {
     pub progress: Option<PartitionMerge>,
     pub urgent: bool,
     runs: usize,
-    bytes: u64,
+    /// The estimated bytes to write, in all steps.
+    pub bytes: u64,
 }
 
 impl CompactionCandidate {

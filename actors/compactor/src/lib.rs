@@ -4,7 +4,8 @@
 //! compaction per two shards at a time, the most useful first, and at most one for each shard. Vacating value
 //! tables (`value_gc.rs`) precedes other compactions and alternates with urgent ones, or steady writes would
 //! starve it. The repair of a damaged SSTable precedes everything else. Until then, no compaction that would
-//! read it is started. Scrubbing (`scrub.rs`) runs beside the compactions.
+//! read it is started. Scrubbing (`scrub.rs`) runs beside the compactions. A keyspace at its quota or margin
+//! gets further compactions (`full_keyspaces.rs`).
 //!
 //! Only the position of scrubbing is durable. Compaction never changes the result of a read, so a restarted
 //! compactor needs only the latest facts. Deliberately absent: SSTable I/O and tombstone GC.
@@ -13,6 +14,7 @@
 extern crate alloc;
 
 mod candidate;
+mod full_keyspaces;
 mod scrub;
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,7 @@ use anser_proto::Tick;
 use anser_storage::compaction::choice::runs;
 use anser_storage::compaction::{PartitionMerge, ShardActivity, ShardConditions, SortedRun};
 use candidate::{CompactionCandidate, GroupState};
+use full_keyspaces::FullKeyspaceWork;
 use scrub::Scrub;
 use value_gc::ValueGc;
 
@@ -125,11 +128,19 @@ enum Job {
 /// A compaction to start: its shard, its purpose and its inputs.
 type Start = (u32, Job, CompactionInputs);
 
+impl Job {
+    fn start_of(candidate: CompactionCandidate) -> Start {
+        let CompactionCandidate { group_id: (shard, group), inputs, progress, .. } = candidate;
+        (shard, Job::Group(group, progress), inputs)
+    }
+}
+
 /// The state machine that schedules a node's compactions and scrubbing.
 #[derive(Debug)]
 pub struct Compactor {
     shards: BTreeMap<u32, Shard>,
     space: DiskSpace,
+    full: FullKeyspaceWork,
     /// Keyspaces whose SSTables are not compressed.
     plain: UncompressedKeyspaces,
     /// The running compactions, by shard.
@@ -176,6 +187,7 @@ impl Compactor {
         Compactor {
             shards: BTreeMap::new(),
             space: DiskSpace::default(),
+            full: FullKeyspaceWork::default(),
             plain: UncompressedKeyspaces::default(),
             running: BTreeMap::new(),
             merge_bytes_max: MERGE_BYTES_MAX,
@@ -295,7 +307,10 @@ impl Compactor {
         self.forget_complete_merges();
         while self.running.len() < self.running_max() {
             let Some(((shard, job, inputs), duty)) = self.next_compaction(now) else {
-                self.next_check = (!self.shards.is_empty()).then(|| now.tick.plus_ms(CHECK_INTERVAL_MS));
+                let usual = now.tick.plus_ms(CHECK_INTERVAL_MS);
+                let paced = self.full.not_before;
+                let next_check = if now.tick < paced { paced.min(usual) } else { usual };
+                self.next_check = (!self.shards.is_empty()).then_some(next_check);
                 return;
             };
             self.running.insert(shard, job);
@@ -311,7 +326,8 @@ impl Compactor {
         });
     }
 
-    /// Chooses a repair, the compaction of a suspect, a relocation or the best candidate, and its duty cycle.
+    /// Chooses a repair, the compaction of a suspect, one for a full keyspace, a relocation or the best
+    /// candidate, and its duty cycle.
     fn next_compaction(&mut self, now: Now) -> Option<(Start, u8)> {
         if let Some(start) = self.next_repair(now).or_else(|| self.start_suspect()) {
             return Some((start, DUTY));
@@ -319,12 +335,12 @@ impl Compactor {
         let best = self.best(now);
         let is_crowded = best.as_ref().is_some_and(|best| best.urgent);
         let duty = if self.is_space_low() || is_crowded { DUTY_URGENT } else { DUTY };
+        if !is_crowded && let Some(start) = self.start_for_full_keyspace(now) {
+            return Some((start, duty));
+        }
         let relocation = if is_crowded && self.has_relocated { None } else { self.start_relocation(now) };
         self.has_relocated = relocation.is_some();
-        let start_of = |CompactionCandidate { group_id: (shard, group), inputs, progress, .. }| {
-            (shard, Job::Group(group, progress), inputs)
-        };
-        Some((relocation.or(best.map(start_of))?, duty))
+        Some((relocation.or(best.map(Job::start_of))?, duty))
     }
 
     /// The first requested repair whose group is not backing off.
@@ -420,6 +436,7 @@ impl Machine for Compactor {
                 self.shards.entry(shard).and_modify(|shard| shard.last_write = now.tick);
             }
             Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(now, space),
+            Event::Fact(Fact::KeyspaceLimitsReached(keyspaces)) => self.full.keyspaces = keyspaces,
             Event::Fact(Fact::RingAdopted(record)) => self.plain = Arc::new(record.uncompressed_keyspaces()),
             Event::Own(Feedback::Compacted { shard, bytes }) => self.on_finished(now, shard, bytes, out),
             Event::Own(Feedback::Loaded { bytes, slot: SlotName::Scrub }) => {

@@ -1,5 +1,6 @@
 //! Step-by-step tests of which compaction the compactor starts, and when.
 
+mod full_keyspaces;
 mod repairs;
 mod scrubs;
 mod value_tables;
@@ -32,6 +33,7 @@ fn tables(ids: core::ops::Range<u64>, obsoletes: u64) -> Arc<[TableSummary]> {
         values: [].into(),
         dropped_values: 0,
         released_markers: 0,
+        keyspaces: [].into(),
         coarse: false,
     })
     .collect()

@@ -77,6 +77,16 @@ impl ValueGc {
         self.batch.retain(|table| !self.pinned.contains(table));
     }
 
+    /// The bytes that the rest of the batch will write: its live values, and their SSTables.
+    pub(crate) fn batch_bytes(&self, sstables: &[TableSummary]) -> u64 {
+        let referrers = sstables.iter().filter(|sstable| self.vacated_by(sstable).next().is_some());
+        let bytes = |sstable: &TableSummary| {
+            let vacated = sstable.values.iter().filter(|reference| self.batch.contains(&reference.table));
+            sstable.bytes + vacated.map(|reference| reference.bytes).sum::<u64>()
+        };
+        referrers.map(bytes).sum()
+    }
+
     pub(crate) fn has_batch(&self) -> bool {
         !self.batch.is_empty()
     }

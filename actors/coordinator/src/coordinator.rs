@@ -82,6 +82,7 @@ impl Machine for Coordinator {
             Event::Fact(Fact::ClusterProtocol(version)) => self.view.protocol = version,
             Event::Fact(Fact::StutteringChanged(nodes)) => self.view.stuttering = nodes,
             Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(space),
+            Event::Fact(Fact::FullKeyspacesChanged(reports)) => self.view.space.full_keyspaces = reports,
             Event::Fact(Fact::DirectoryChecked(DirectoryTrust::Removed)) => self.view.ring = None,
             Event::Fact(Fact::ReplicasChanged { shard, copies }) => self.on_summary(now, shard, &copies, out),
             _ => {}

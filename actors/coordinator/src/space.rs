@@ -1,8 +1,10 @@
-//! The nodes whose disk space is low, as their votes report it.
+//! The nodes whose disk space is low, as their votes report it, and those on which a keyspace is full.
 
 use alloc::collections::BTreeMap;
+use alloc::sync::Arc;
 use anser_model::NodeId;
 use anser_proto::Tick;
+use anser_proto::keyspace_limit::FullKeyspaces;
 
 /// A node without room leaves its keys to another for this long after that has voted with room. It then
 /// proposes again, since it would otherwise never learn that the other has become unable to.
@@ -25,6 +27,8 @@ pub(crate) struct SpaceReports {
     pub low: BTreeMap<NodeId, LowSpace>,
     /// When each other node last voted with room, while this node had none.
     with_room: BTreeMap<NodeId, Tick>,
+    /// The members on which keyspaces have reached their quota or margin.
+    pub full_keyspaces: Arc<BTreeMap<NodeId, Arc<FullKeyspaces>>>,
 }
 
 impl SpaceReports {

@@ -14,6 +14,7 @@ use anser_model::merkle::TreeId;
 use anser_model::ring::{DcName, HeldHealing, HeldRemoval, MoveProgress, Record, Replicas};
 use anser_model::{NodeId, PartitionId, RingVersion};
 use anser_proto::damage::{DamageReport, HoleWait};
+use anser_proto::keyspace_limit::FullKeyspaces;
 use anser_proto::quorum::cut::CutReport;
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::quorum::join::JoinStatus;
@@ -49,8 +50,8 @@ pub enum Event {
 /// - Membership: `RingAdopted`, `PeersChanged`, `StutteringChanged`, `HealingHeld`, `RemovalsHeld`,
 ///   `JoinAnswered`, `EntryHeld`, `LossAccepted`, `DirectoryChecked`, `ClusterProtocol` and `ClocksCompared`.
 /// - The replica actors: every fact that names a shard.
-/// - The syncer: `TombstoneGcPaused`, `HintsRuledOut`, `ConditionsChanged`, `RisksChanged`, `CutsChanged` and
-///   `DamageChanged`.
+/// - The syncer: `TombstoneGcPaused`, `HintsRuledOut`, `ConditionsChanged`, `RisksChanged`, `CutsChanged`,
+///   `DamageChanged` and `FullKeyspacesChanged`.
 /// - The coordinators: `LostPageRead`.
 /// - The compactor: `ScrubChanged`.
 /// - The hint store: `HandedOff`.
@@ -150,6 +151,10 @@ pub enum Fact {
     CertificatesChecked(CertificateRisks),
     /// The node's free disk space changed.
     DiskSpaceChanged(DiskSpace),
+    /// The keyspaces that are full on this node. None is, until every member can decode their report.
+    KeyspaceLimitsReached(Arc<FullKeyspaces>),
+    /// The members that report full keyspaces, including this node.
+    FullKeyspacesChanged(Arc<BTreeMap<NodeId, Arc<FullKeyspaces>>>),
     /// The number of records that a shard has durably logged since its data directory was created. It jumps
     /// ahead if the end of the log is lost. Changes are coalesced.
     LogGrown {

@@ -66,6 +66,8 @@ pub struct TableSummary {
     pub group: PartitionGroup,
     /// The first and the last partition for which it has keys or Merkle deltas.
     pub partitions: RangeInclusive<PartitionId>,
+    /// The keyspaces for which it has keys, sorted.
+    pub keyspaces: Arc<[KeyspaceId]>,
     /// Greater is newer; see [`StoredTable::age`].
     pub age: u64,
     /// Size on disk, in bytes.

@@ -218,6 +218,8 @@ impl Components {
             | Fact::CertificatesChecked(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
+            | Fact::KeyspaceLimitsReached(_)
+            | Fact::FullKeyspacesChanged(_)
             | Fact::DamageChanged(_)
             | Fact::LossAccepted(_)
             | Fact::DiskSpaceChanged(_) => {}

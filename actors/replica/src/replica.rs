@@ -285,6 +285,7 @@ impl Replica {
                 shard.disk_space.set(now, room, shard.config.shards);
                 shard.check_space_for_pins(out);
             }
+            Fact::KeyspaceLimitsReached(full) => shard.limit_flush.has_full_keyspace = !full.is_empty(),
             Fact::ClocksCompared(clocks) => shard.confirmed_base_ms = clocks.confirmed_base_ms,
             Fact::TombstoneGcPaused(pause) => gc.on_pause_changed(now, pause.is_some()),
             Fact::HintsRuledOut(dcs) => gc.walk.on_hints_ruled_out(dcs),
@@ -327,6 +328,7 @@ impl Replica {
             | Fact::CertificatesChecked(_)
             | Fact::UnreachableChanged(_)
             | Fact::CutsChanged(_)
+            | Fact::FullKeyspacesChanged(_)
             | Fact::DamageChanged(_)
             | Fact::QuarantineChanged(_)
             | Fact::HintsChanged { .. } => {}

@@ -19,6 +19,7 @@ mod expiry;
 pub(crate) mod feed;
 pub(crate) mod fence;
 pub(crate) mod hashes;
+mod limit_flush;
 mod log_tail;
 pub(crate) mod pending;
 pub(crate) mod queries;
@@ -48,6 +49,7 @@ use damage::bad_blocks::BadBlocks;
 use disk_space::{ShardSpace, SpaceEffect};
 use early_flush::EarlyFlush;
 use fence::Fence;
+use limit_flush::LimitFlush;
 use log_tail::LogTail;
 use pending::PendingBudget;
 use queries::dead_spans::DeadSpans;
@@ -171,6 +173,7 @@ pub(crate) struct Shard {
     /// The encoded state of a key that does not exist.
     pub empty_state: Bytes,
     early_flush: EarlyFlush,
+    pub limit_flush: LimitFlush,
     horizons_check_at: Tick,
     notices: VecDeque<ShardNotice>,
 }
@@ -204,6 +207,7 @@ impl Shard {
             reports: ShardReports::new(config.shard),
             empty_state: KeyState::default().encode(),
             early_flush: EarlyFlush::default(),
+            limit_flush: LimitFlush::default(),
             horizons_check_at: Tick(0),
             notices: VecDeque::new(),
             config,
@@ -318,6 +322,7 @@ impl Shard {
     /// Switches to a newer ring record.
     pub fn adopt_ring(&mut self, record: Arc<Record>) {
         self.engine.set_uncompressed(Arc::new(record.uncompressed_keyspaces()));
+        self.limit_flush.follow_quotas(&record, self.config.shards);
         let assignment = ShardAssignment::new(record, &self.config);
         self.status.cancel_rebuilds(|partition| !assignment.holds(partition));
         if let Some(previous) = &self.assignment {

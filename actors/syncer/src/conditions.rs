@@ -6,12 +6,13 @@
 //! list of partitions; not polling, since a healthy cluster would pay for it.
 //!
 //! The figures that a healthy member also has travel in a second, slower report (`risks.rs`). Partial cuts
-//! have a third one (`cuts.rs`), the details of disk damage a fourth (`damage.rs`), and the certificates of
-//! clients a fifth (`expiring_clients.rs`).
+//! have a third one (`cuts.rs`), the details of disk damage a fourth (`damage.rs`), the certificates of
+//! clients a fifth (`expiring_clients.rs`), and full keyspaces a sixth (`full_keyspaces.rs`).
 
 mod cuts;
 mod damage;
 mod expiring_clients;
+mod full_keyspaces;
 mod reports;
 mod risks;
 
@@ -33,6 +34,7 @@ use anser_proto::risk::{RiskReport, RisksReply};
 use cuts::CutTracker;
 use damage::DamageTracker;
 use expiring_clients::ExpiringClientTracker;
+use full_keyspaces::FullKeyspaceTracker;
 use reports::{FIRST_REPORT_MS, MemberReports, interval_ms};
 use risks::RiskTracker;
 
@@ -52,6 +54,7 @@ pub(crate) struct ConditionTracker {
     cuts: CutTracker,
     damage: DamageTracker,
     pub expiring_clients: ExpiringClientTracker,
+    pub full_keyspaces: FullKeyspaceTracker,
     held_healing: Arc<[HeldHealing]>,
 }
 
@@ -68,6 +71,7 @@ impl ConditionTracker {
             self.cuts.on_fact(cx, fact);
             self.damage.on_fact(cx, fact);
             self.expiring_clients.on_fact(cx, fact);
+            self.full_keyspaces.on_fact(cx, fact);
         }
         match event {
             // Replaces the reports that were published before a restart of the actor.
@@ -158,6 +162,7 @@ impl ConditionTracker {
             self.cuts.next_deadline(),
             self.damage.next_deadline(),
             self.expiring_clients.next_deadline(),
+            self.full_keyspaces.next_deadline(),
         ]
         .into_iter()
         .flatten()
@@ -174,6 +179,7 @@ impl ConditionTracker {
         self.risks.on_timeout(cx, &self.peers);
         self.cuts.on_timeout(cx, &self.peers);
         self.expiring_clients.on_timeout(cx, &self.peers);
+        self.full_keyspaces.on_timeout(cx, &self.peers);
         self.damage.on_timeout(cx, &self.peers, &self.replicas, self.is_disk_full);
     }
 

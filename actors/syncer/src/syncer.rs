@@ -67,6 +67,9 @@ impl Syncer {
             Body::Synced(SyncReply::ExpiringClients(clients)) => {
                 self.conditions.expiring_clients.on_notice(cx, address.node, clients);
             }
+            Body::Synced(SyncReply::FullKeyspaces(report)) => {
+                self.conditions.full_keyspaces.on_notice(cx, address.node, report);
+            }
             Body::Synced(SyncReply::CatchUpWanted(asked)) => {
                 self.anti_entropy.on_catch_up_wanted(cx, from, asked)
             }

@@ -5,6 +5,7 @@ mod cuts;
 mod damage;
 mod erasure;
 mod expiring_clients;
+mod full_keyspaces;
 mod gc_pause;
 mod groups;
 mod large_clusters;

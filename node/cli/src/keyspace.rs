@@ -38,10 +38,10 @@ Examples:
 
 Defaults: --mode available --replicas 3 --read quorum --write quorum --quorum sloppy
 --conflicts siblings --durability fsync --blind supersede --ttl off --compression lz4 --feed off
---set-order executor
+--set-order executor --quota off
 
-A linearizable keyspace takes only --replicas, --ttl, --compression, --feed and --grouped. Each of
-its requests needs a majority of the key's replicas over all data centres.
+A linearizable keyspace takes only --replicas, --ttl, --compression, --feed, --quota and --grouped.
+Each of its requests needs a majority of the key's replicas over all data centres.
 
 Address a key in the keyspace logs as logs/KEY.")]
     Create {
@@ -67,7 +67,8 @@ Example:
   anser keyspace list --json | jq '.[] | {name, bytes}'
 
 A size is an estimate of the bytes on disk, over all replicas. Recent writes count once the nodes
-have flushed them from memory.")]
+have flushed them from memory. `full` marks a keyspace that refuses writes, because it has reached
+its quota or its margin on a node.")]
     List(ClientArgs),
     /// Show a keyspace's properties
     #[command(after_help = "Example:\n  anser keyspace show default")]
@@ -83,6 +84,7 @@ have flushed them from memory.")]
 Examples:
   anser keyspace alter logs --ttl 7d --write all
   anser keyspace alter logs --feed 24h
+  anser keyspace alter logs --quota 50GiB
   anser keyspace alter logs --replicas dc1=3,dc2=2 --plan
   anser keyspace alter logs --replicas dc2=3 --fewer-replicas
 

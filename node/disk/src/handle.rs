@@ -58,8 +58,8 @@ impl DiskHandle {
         self.port.failure.notified().await;
     }
 
-    /// Starts to release disk space that holds no live data. Only for a node that refuses writes: otherwise
-    /// the store releases large amounts by itself, and reuses the rest.
+    /// Starts to release disk space that holds no live data. Only while writes are refused for lack of it:
+    /// otherwise the store releases large amounts by itself, and reuses the rest.
     pub fn reclaim_space(&self) {
         self.port.commit.push([CommitJob::Reclaim]);
     }

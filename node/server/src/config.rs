@@ -107,6 +107,8 @@ pub struct NodeConfig {
     pub request_threads: CoordinatorPool,
     /// Writes are refused when less disk space than this is free.
     pub disk_reserve_bytes: u64,
+    /// Whether a keyspace must leave disk space to the others. `None` is the cluster's default.
+    pub keyspace_margin: Option<bool>,
     /// The period within which every table is read and verified. `None` disables scrubbing.
     pub scrub_within: Option<Duration>,
     /// The maximum rate at which background transfers read from other data centres. `None` for no limit.
@@ -269,6 +271,7 @@ impl NodeConfig {
             max_value_bytes,
             max_inflight: raw.limits.max_inflight.map_or(INFLIGHT_DEFAULT, |count| count.get()),
             request_threads: threads::request_threads(raw.limits.request_threads, memory_bytes)?,
+            keyspace_margin: raw.limits.keyspace_margin,
             disk_reserve_bytes: raw.limits.disk_reserve.map_or(256 << 20, |size| size.0),
             scrub_within: raw.limits.scrub.map_or(Some(SCRUB_WITHIN_DEFAULT), |scrub| scrub.0),
             wan_bytes_per_second: raw.limits.wan_bandwidth.map(check_wan_bandwidth).transpose()?,

@@ -29,7 +29,7 @@ pub fn new_genesis<'a>(
     for random in [&mut id[..], &mut seed[..], &mut mac_key[..]] {
         getrandom::fill(random).context("cannot get random bytes from the operating system")?;
     }
-    let cluster = ClusterId(id).with_removal_by_default();
+    let cluster = ClusterId(id).with_removal_by_default().with_margin_by_default();
     let founding =
         ClusterSpec { cluster, cluster_name, roster, partitions, seed: u64::from_le_bytes(seed), mac_key };
     Ok(Record::genesis(founding)?)

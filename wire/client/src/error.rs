@@ -206,7 +206,8 @@ pub enum PutError {
         "overloaded: request queues stayed full until the timeout; nothing was written; try again later or reduce concurrency"
     )]
     Overloaded,
-    /// The disks of the key's replicas are nearly full. Reads and deletes still work.
+    /// The disks of the key's replicas are nearly full, or the keyspace has reached its quota or margin.
+    /// Reads and deletes still work.
     #[error(
         "unavailable: the disks of the key's replicas are nearly full; nothing was written; free disk space or delete keys"
     )]
@@ -265,6 +266,7 @@ impl PutError {
             Failure::UnknownKeyspace => PutError::UnknownKeyspace,
             Failure::UnmeetableLevel { asked, there } => PutError::UnmeetableLevel { asked, there },
             Failure::BadContext(why) => PutError::BadContext(why),
+            Failure::Declined(_) if failure.is_full_keyspace() => PutError::DiskFull,
             Failure::Declined(objection) => PutError::BadContext(objection.to_string()),
             Failure::RevisionMismatch(mismatch) => PutError::BadContext(mismatch.to_string()),
             Failure::ContextNeeded => PutError::ContextNeeded,

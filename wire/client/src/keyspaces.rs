@@ -17,6 +17,7 @@ use anser_model::ring::{Change, Record, ReplicationChange};
 use anser_proto::Role;
 use anser_proto::client::{ClientRequest, Failure, Outcome};
 use anser_proto::drivers::retry::Attempt;
+pub use anser_proto::keyspace_limit::KeyspaceLimit;
 use std::time::Duration;
 
 /// The timeout of a request to one node.

@@ -115,7 +115,8 @@ async fn write(target: &HandleCore, key: &Key, version: &StoredValue, context: &
     let options = Options { expiry: expiry.or(Some(WriteExpiry::AtMs(EXPIRES_NEVER))), ..target.options };
     let written = target.client.shared.write(name, key, value, context, options).await;
     let subject = Subject::Put(name, key, options.level);
-    written
-        .map(drop)
-        .map_err(|failed| target.client.shared.explain_site(subject, Error::of_write(failed.error, name)))
+    written.map(drop).map_err(|failed| match failed.full_keyspace {
+        Some(error) => *error,
+        None => target.client.shared.explain_site(subject, Error::of_write(failed.error, name)),
+    })
 }

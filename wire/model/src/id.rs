@@ -88,6 +88,9 @@ id128! {
 
 /// The last bytes of the ID of a cluster that removes long-dead members by default.
 const REMOVAL_MARK: [u8; 5] = [0xa5, 0xe7, 0x00, 0x05, 0x01];
+/// The bytes before that mark in the ID of a cluster whose keyspaces leave a margin by default.
+const MARGIN_MARK: [u8; 3] = [0x3a, 0x00, 0x07];
+const MARGIN_MARK_BYTES: core::ops::Range<usize> = 8..11;
 
 impl ClusterId {
     /// This ID, marked as that of a cluster whose initial members all support automatic removal.
@@ -105,6 +108,20 @@ impl ClusterId {
     /// Whether the ID has the mark of [`ClusterId::with_removal_by_default`].
     pub fn has_removal_by_default(self) -> bool {
         self.0.ends_with(&REMOVAL_MARK)
+    }
+
+    /// This ID, marked as that of a cluster whose keyspaces leave disk space to each other by default.
+    #[must_use]
+    pub fn with_margin_by_default(mut self) -> ClusterId {
+        if let Some(mark) = self.0.get_mut(MARGIN_MARK_BYTES) {
+            mark.copy_from_slice(&MARGIN_MARK);
+        }
+        self
+    }
+
+    /// Whether the ID has the mark of [`ClusterId::with_margin_by_default`].
+    pub fn has_margin_by_default(self) -> bool {
+        self.0.get(MARGIN_MARK_BYTES) == Some(MARGIN_MARK.as_slice())
     }
 }
 

@@ -11,6 +11,7 @@ use crate::Version;
 use crate::consensus::register::{ExecuteReply, ExecuteRequest};
 use crate::damage::DamageReport;
 use crate::feed::read::{FeedReply, FeedRequest};
+use crate::keyspace_limit::KeyspaceSize;
 use crate::queries::range::{GroupScanRequest, RangeReply, RangeRequest};
 use crate::queries::scan::{ScanReply, ScanRequest};
 use crate::queries::snapshot::{SnapshotReply, SnapshotRequest};
@@ -238,8 +239,8 @@ pub enum Outcome {
     Options(Vec<(KeyspaceId, KeyspaceOptions)>),
     /// The reply to [`ClientRequest::DescribeDeadMembers`], sorted by name.
     DeadMembers(Vec<DeadMember>),
-    /// The reply to [`ClientRequest::DescribeKeyspaceSizes`]: the estimated bytes of each keyspace in tables.
-    KeyspaceSizes(Vec<(KeyspaceName, u64)>),
+    /// The reply to [`ClientRequest::DescribeKeyspaceSizes`]: each keyspace on this node.
+    KeyspaceSizes(Vec<KeyspaceSize>),
 }
 
 /// The reply to a write that met its consistency level.

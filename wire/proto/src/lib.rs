@@ -27,6 +27,7 @@ pub mod gateway;
 pub mod hello;
 pub mod indirect;
 pub mod keep_alive;
+pub mod keyspace_limit;
 pub mod objection;
 mod op_id;
 pub mod pubsub;

@@ -4,6 +4,7 @@
 //! A node of release 0.5.0 that starts with an empty directory sends that text until it has learned the
 //! cluster's protocol version. A lost page is then recognized by its text, which must not change.
 
+use crate::keyspace_limit::KeyspaceLimit;
 use anser_model::KeyspaceName;
 use anser_model::group::BadRange;
 use anser_model::types::operation::{COMMANDS_MAX, Rejection};
@@ -64,6 +65,16 @@ pub enum Objection {
     /// reply is kept.
     #[error("the disks of the key's replicas are nearly full; delete keys or add space")]
     NoRoomForAnyAttempt,
+    /// The request adds data, and its keyspace is full on a replica of the key. A client without
+    /// [`KeyspaceLimits`](crate::Capability::KeyspaceLimits) gets
+    /// [`Failure::DiskFull`](crate::client::Failure::DiskFull) instead.
+    #[error("{}; nothing was changed; {}", limit.cause(keyspace), limit.remedy(keyspace))]
+    KeyspaceFull {
+        /// The keyspace.
+        keyspace: KeyspaceName,
+        /// The limit that it has reached.
+        limit: KeyspaceLimit,
+    },
 }
 
 #[cfg(test)]

@@ -40,6 +40,7 @@ impl Body {
                 | sync::SyncReply::Risks(_)
                 | sync::SyncReply::ExpiringClients(_)
                 | sync::SyncReply::Cut(_)
+                | sync::SyncReply::FullKeyspaces(_)
                 | sync::SyncReply::Damage(_),
             ) => TrafficClass::Control,
             // These go between any two members too, but grow with the numbers of keyspaces and members.

@@ -101,6 +101,9 @@ pub enum Capability {
     ResumePoints,
     /// [`ReplicaRequest::TrimContext`](crate::replicate::ReplicaRequest::TrimContext).
     ContextTrims,
+    /// [`SyncReply::FullKeyspaces`](crate::quorum::sync::SyncReply::FullKeyspaces) and
+    /// [`Objection::KeyspaceFull`](crate::objection::Objection::KeyspaceFull).
+    KeyspaceLimits,
 }
 
 impl Capability {
@@ -122,6 +125,7 @@ impl Capability {
             | Capability::RequestSamples
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
+            | Capability::KeyspaceLimits
             | Capability::MessageRuns
             | Capability::ResumePoints
             | Capability::ContextTrims

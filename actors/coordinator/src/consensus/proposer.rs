@@ -345,7 +345,9 @@ impl Proposer {
             self.queue.batched().map(|call| self.check_move(call.next_attempt(), cx)).collect()
         };
         let pages = self.faults.working_set.pages(&self.target, cx.view);
-        self.has_lacked_room = self.is_superseding || self.target.lacks_room(cx.view);
+        self.has_lacked_room = self.is_superseding
+            || self.target.lacks_room(cx.view)
+            || self.target.full_keyspace(cx.view).is_some();
         let action = RegisterAction::Propose {
             requests,
             learned: basis.learned.clone(),

@@ -10,6 +10,7 @@ use crate::quorum::view::View;
 use crate::space::{LowSpace, SpaceReports};
 use anser_model::NodeId;
 use anser_model::state::register::Request;
+use anser_proto::client::Failure;
 use anser_proto::consensus::register::RegisterReply;
 use anser_proto::{Refusal, Tick};
 
@@ -45,6 +46,11 @@ impl Target {
     /// them, since it checks its own space.
     pub fn lacks_room_to_move(&self, view: &View, request: &Request) -> bool {
         self.lacks_room_by(view, false, |low| low.movable_bytes < request.payload_bytes() as u64)
+    }
+
+    /// The refusal of additions, if the keyspace is full on a replica.
+    pub fn full_keyspace(&self, view: &View) -> Option<Failure> {
+        view.full_keyspace(self.keyspace, &self.plan)
     }
 
     fn lacks_room_by(&self, view: &View, is_local_low: bool, counts: impl Fn(LowSpace) -> bool) -> bool {

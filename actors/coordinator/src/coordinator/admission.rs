@@ -2,6 +2,8 @@
 //!
 //! Invariant: only client requests are shed. A forwarded request has passed another coordinator's limit, and
 //! refusing it would waste the work done so far. The same holds for the follow-ups of a transaction.
+//!
+//! Invariant (I-631): a full keyspace refuses only a client's first attempt here, before anything is sent.
 
 use super::Coordinator;
 use crate::quorum::requester::Requester;
@@ -10,7 +12,7 @@ use crate::quorum::shedding::SheddingClass;
 use crate::quorum::view::answer_by;
 use crate::types::precedence::Precedence;
 use anser_machine::{Now, Op, Outbox};
-use anser_model::{KeyspaceName, Level};
+use anser_model::{Key, KeyspaceName, Level};
 use anser_proto::Tick;
 use anser_proto::client::{Failure, Outcome};
 
@@ -71,6 +73,32 @@ impl Coordinator {
             Ok(Admitted { answer_by, keyspace_info })
         });
         admitted.map_err(|failure| self.answer(*requester, Outcome::Failed(failure), now, out)).ok()
+    }
+
+    /// Whether a full keyspace may be the reason to refuse a request. A retry is passed on, since its write
+    /// may have been applied. A register then refuses it only if it has no result for it.
+    #[inline]
+    pub(super) fn may_be_over_limit(&self, requester: &Requester, is_retry: bool) -> bool {
+        !self.view.space.full_keyspaces.is_empty() && requester.is_client() && !is_retry
+    }
+
+    /// Answers an addition if its keyspace is full on a replica of `key`. Returns whether it has.
+    #[cold]
+    pub(super) fn refuse_if_full(
+        &mut self,
+        requester: Requester,
+        keyspace_info: &KeyspaceInfo,
+        key: &Key,
+        now: Now,
+        out: &mut Outbox,
+    ) -> bool {
+        let plan = self.view.ring.as_mut().map(|ring| ring.plan(keyspace_info, key, Level::Quorum));
+        let Some(failure) = plan.and_then(|plan| self.view.full_keyspace(keyspace_info.id, &plan)) else {
+            return false;
+        };
+        let requester = Requester { keyspace: Some(keyspace_info.id), ..requester };
+        self.answer(requester, Outcome::Failed(failure), now, out);
+        true
     }
 
     /// Passes a client's request through load shedding.

@@ -39,6 +39,12 @@ impl Coordinator {
         };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
+        if self.may_be_over_limit(&requester, request.request.retry)
+            && request.request.adds_data()
+            && self.refuse_if_full(requester, &keyspace_info, &request.key, now, out)
+        {
+            return;
+        }
         let from = requester.address;
         if keyspace_info.is_linearizable {
             let validated = Validated::execute(&mut self.view, &keyspace_info, request, from.role);

@@ -43,6 +43,12 @@ impl Coordinator {
         };
         let Some(admitted) = self.admit_to(&demand, &mut requester, now, out) else { return };
         let Admitted { answer_by, keyspace_info } = admitted;
+        if self.may_be_over_limit(&requester, request.retry)
+            && kind == Op::Put
+            && self.refuse_if_full(requester, &keyspace_info, &request.key, now, out)
+        {
+            return;
+        }
         if keyspace_info.is_linearizable {
             let validated = Validated::put(&mut self.view, &keyspace_info, request);
             return self.start_call(requester, answer_by, validated, now, out);

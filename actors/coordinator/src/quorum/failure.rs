@@ -155,7 +155,9 @@ pub(crate) fn too_large(limit: usize) -> Failure {
 /// The metric label for an outcome.
 pub(crate) fn outcome_kind(outcome: &Outcome) -> OutcomeKind {
     match outcome {
-        Outcome::Failed(failure) if failure.is_damaged_key() => OutcomeKind::Refused,
+        Outcome::Failed(failure) if failure.is_damaged_key() || failure.is_full_keyspace() => {
+            OutcomeKind::Refused
+        }
         Outcome::Failed(failure) => match failure {
             Failure::UnknownKeyspace
             | Failure::UnmeetableLevel { .. }

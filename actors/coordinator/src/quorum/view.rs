@@ -16,6 +16,7 @@ use alloc::sync::Arc;
 use anser_machine::{Count, Outbox, Random};
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RingVersion};
 use anser_proto::client::Failure;
+use anser_proto::objection::Objection;
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
 use anser_proto::{Address, Body, Envelope, OpId, Role, Tick, Version};
@@ -110,6 +111,19 @@ impl View {
         let ring = self.ring.as_mut()?;
         let keyspace_info = ring.keyspace(&ring.record().keyspace_by_id(keyspace)?.name)?;
         Some((keyspace_info, ring.plan(&keyspace_info, key, level)))
+    }
+
+    /// The refusal of a write that adds data, if its keyspace is full on a replica of the plan.
+    ///
+    /// One replica suffices, since it would get the write from the others, and never refuses that (I-630).
+    pub fn full_keyspace(&self, keyspace: KeyspaceId, plan: &Plan) -> Option<Failure> {
+        let reports = &self.space.full_keyspaces;
+        if reports.is_empty() {
+            return None;
+        }
+        let limit = *plan.replicas.iter().find_map(|replica| reports.get(&replica.node)?.get(&keyspace))?;
+        let keyspace = self.ring.as_ref()?.record().keyspace_by_id(keyspace)?.name.clone();
+        Some(Objection::KeyspaceFull { keyspace, limit }.into())
     }
 
     /// The adopted ring version, or 0 without a record.

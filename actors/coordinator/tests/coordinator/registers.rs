@@ -4,6 +4,7 @@ mod damage;
 mod deferral;
 mod detours;
 mod forwarding;
+mod full_keyspaces;
 mod kept;
 mod pages;
 mod proposing;

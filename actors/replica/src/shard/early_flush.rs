@@ -53,15 +53,25 @@ impl Shard {
     /// When [`Shard::flush_to_free_space`] is due.
     pub fn frees_space_at(&self) -> Option<Tick> {
         match self.disk_space.is_enough() {
-            true => self.early_flush.check_at(&self.engine, &self.config.limits.engine),
+            true => {
+                let check_at = self.early_flush.check_at(&self.engine, &self.config.limits.engine);
+                match self.limit_flush.due_at(&self.engine) {
+                    Some(due_at) => Some(check_at.map_or(due_at, |at| at.min(due_at))),
+                    None => check_at,
+                }
+            }
             false => self.disk_space.flush_due_at(),
         }
     }
 
-    /// Flushes the memtable, whatever its size, if it pins much obsolete data or disk space is low.
+    /// Flushes the memtable, whatever its size, if it pins much obsolete data, a keyspace's limit needs that,
+    /// or disk space is low.
     pub fn flush_to_free_space(&mut self, now: Now, out: &mut Outbox) {
         let is_due = match self.disk_space.is_enough() {
-            true => self.early_flush.check(now, &self.engine, &self.config.limits.engine),
+            true => {
+                let pins_much = self.early_flush.check(now, &self.engine, &self.config.limits.engine);
+                self.limit_flush.take_due(now.tick, &self.engine) || pins_much
+            }
             false => self.disk_space.take_due_flush(now),
         };
         if is_due {

@@ -220,3 +220,32 @@ fn deletes_cause_a_flush_only_if_they_free_much_of_the_shard() {
     write_keys(&mut bench, 100..150, true);
     assert!(is_flushed_within(&mut bench, 10_000));
 }
+
+#[test]
+fn memtable_stays_small_beside_a_quota() {
+    let mut bench = roomy();
+    let mut ring = ring();
+    ring.ring_version.0 += 1;
+    let quota = anser_model::ring::KeyspaceOption::Quota(Some(4 << 20));
+    ring.options.insert(ring.keyspaces[0].id, [quota].into_iter().collect());
+    bench.change_ring(ring);
+    write_keys(&mut bench, 0..9, false);
+    assert!(!is_flushed_within(&mut bench, 60_000), "it holds less than a quarter of the quota");
+    write_keys(&mut bench, 9..12, false);
+    assert!(is_flushed_within(&mut bench, 10));
+    write_keys(&mut bench, 12..24, false);
+    assert!(!is_flushed_within(&mut bench, 4_000), "these flushes have a bounded rate");
+    assert!(is_flushed_within(&mut bench, 1_000));
+}
+
+#[test]
+fn any_delete_is_flushed_while_a_keyspace_is_full() {
+    let mut bench = roomy();
+    write_keys(&mut bench, 0..20, false);
+    write_keys(&mut bench, 0..1, true);
+    assert!(!is_flushed_within(&mut bench, 60_000));
+    let full = [(KeyspaceId(1), anser_proto::keyspace_limit::KeyspaceLimit::Margin)];
+    bench.step(Event::Fact(Fact::KeyspaceLimitsReached(Arc::new(full.into()))));
+    assert!(is_flushed_within(&mut bench, 10));
+    assert_eq!(bench.timer("disk space"), None);
+}

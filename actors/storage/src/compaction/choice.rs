@@ -204,16 +204,24 @@ fn dropped_bytes(table: &TableSummary) -> u64 {
     table.dropped.saturating_add(table.dropped_values)
 }
 
-/// Whether the group's obsolete bytes reach the threshold.
-fn is_obsolete_enough(runs: &[SortedRun], conditions: ShardConditions) -> bool {
-    let data_bytes: u64 = runs.iter().map(|run| run.data_bytes).sum();
-    let mut obsolete: u64 = runs.iter().flat_map(|run| &run.tables).map(|table| table.released_markers).sum();
+/// The uncompressed bytes of a group that the selected runs have made obsolete.
+pub fn obsolete_bytes(runs: &[SortedRun], is_selected: impl Fn(&SortedRun) -> bool) -> u64 {
+    let selected = runs.iter().filter(|run| is_selected(run)).flat_map(|run| &run.tables);
+    let mut obsolete: u64 = selected.map(|table| table.released_markers).sum();
     // All older SSTables are pruned up to this age.
     let mut pruned = u64::MAX;
     for run in runs.iter().rev() {
-        obsolete = obsolete.saturating_add(if run.age > pruned { run.obsoletes } else { 0 });
+        obsolete =
+            obsolete.saturating_add(if run.age > pruned && is_selected(run) { run.obsoletes } else { 0 });
         pruned = run.tables.iter().map(|table| table.pruned).min().unwrap_or(u64::MAX).min(pruned);
     }
+    obsolete
+}
+
+/// Whether the group's obsolete bytes reach the threshold.
+fn is_obsolete_enough(runs: &[SortedRun], conditions: ShardConditions) -> bool {
+    let data_bytes: u64 = runs.iter().map(|run| run.data_bytes).sum();
+    let obsolete = obsolete_bytes(runs, |_| true);
     let has_heads = runs.iter().flat_map(|run| &run.tables).any(|table| !table.values.is_empty());
     let mut percent = obsolete_percent(conditions);
     if has_heads && obsolete > bytes_of(runs) {
@@ -309,6 +317,7 @@ mod tests {
             values: [].into(),
             dropped_values: 0,
             released_markers: 0,
+            keyspaces: [].into(),
             coarse: false,
         }
     }

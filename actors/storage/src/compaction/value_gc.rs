@@ -187,6 +187,7 @@ mod tests {
             values: (0..).zip(live_bytes).map(half).collect(),
             dropped_values: 0,
             released_markers: 0,
+            keyspaces: [].into(),
         };
         choose_batch(&[sstable(0), sstable(1)], |_| true, conditions).iter().map(|id| id.0).collect()
     }

@@ -146,10 +146,12 @@ impl Tables {
             let tree = |(id, delta): (TreeId, &MerkleDelta)| (id, delta.depth(), delta.total().keys);
             let trees = deltas.iter().map(tree).collect();
             let sizes = sizes::by_tree(&table, bytes, deltas.iter().map(|(tree, _)| tree));
+            let keyspaces: BTreeSet<KeyspaceId> = sizes.iter().map(|(tree, _)| tree.keyspace).collect();
             let summary = TableSummary {
                 id,
                 group,
                 partitions: partitions_in(&table, &deltas),
+                keyspaces: keyspaces.into_iter().collect(),
                 age,
                 bytes,
                 data_bytes,

@@ -12,6 +12,7 @@ mod others;
 mod parts;
 mod plan;
 mod point;
+mod quota;
 mod record;
 mod report;
 mod scratch;
@@ -249,6 +250,12 @@ impl RestoreArgs {
         };
         running.write_and_delete(&mut checked).await?;
         let RunningRestore { mut record, counts, consistency, .. } = running;
+        let quotas: Vec<_> = targets.iter().filter_map(|target| target.quota.as_ref()).collect();
+        if counts.failed == 0 {
+            quota::set_all(client, &checked.patience, &quotas).await?;
+        } else {
+            quotas.iter().for_each(|quota| quota.warn_unset("it could refuse the keys that have failed"));
+        }
         if counts.failed == 0 && shortfall.is_none() {
             record.remove();
         } else {

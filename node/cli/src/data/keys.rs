@@ -357,7 +357,9 @@ pub(super) async fn with_advice<T>(
         _ if error.shortfall().is_some() => suggest_local_quorum(error.into(), client, key).await,
         ErrorKind::UnknownKeyspace => no_keyspace(key),
         ErrorKind::DiskFull => {
-            let line = format!("{error}; each node logs how much space it reserves ([limits] disk_reserve)");
+            let line = format!(
+                "{error}; each node logs why it refuses writes, and the space that it reserves ([limits] disk_reserve)"
+            );
             Failure::new(FailureKind::Unavailable, line)
         }
         _ => error.into(),

@@ -117,6 +117,14 @@ impl StoreError {
         matches!(self, StoreError::Denied(Failure::Declined(Objection::DamagedKey), _))
     }
 
+    /// Whether the request was refused for adding data to full disks, or to a full keyspace.
+    pub(crate) fn is_refused_addition(&self) -> bool {
+        match self {
+            StoreError::Denied(failure, _) => failure.is_full_keyspace(),
+            error => *error == StoreError::DiskFull,
+        }
+    }
+
     /// Whether the error concerns the caller, so that another one could succeed.
     pub(crate) fn is_of_caller(&self) -> bool {
         matches!(self, StoreError::LoginExpired | StoreError::Revoked(_) | StoreError::NoGrant { .. })
@@ -248,7 +256,7 @@ fn cause_of_failure(failure: &Failure) -> Cause {
         Failure::Declined(objection) => match objection {
             Objection::LostPage => Cause::DataLost,
             Objection::DamagedKey => Cause::TooFewReplicas,
-            Objection::NoRoomForAnyAttempt => Cause::DiskFull,
+            Objection::NoRoomForAnyAttempt | Objection::KeyspaceFull { .. } => Cause::DiskFull,
             Objection::TooManyPages { .. }
             | Objection::TooManyCommands
             | Objection::Unreadable(_)

@@ -57,6 +57,7 @@ section!(Limits {
     max_inflight: NonZeroUsize,
     request_threads: u32,
     disk_reserve: ByteSize,
+    keyspace_margin: bool,
     scrub: OrOff,
     wan_bandwidth: ByteSize,
     rebalance_bandwidth: ByteSize

@@ -19,6 +19,7 @@ use anser_machine::{Count, Fact, Op, OutcomeKind, Peers, TicketEnd};
 use anser_model::ring::{Keyspace, Move, Record};
 use anser_model::{KeyspaceId, NodeId};
 use anser_proto::client::{Failure, Outcome, WanLinkReport};
+use anser_proto::keyspace_limit::KeyspaceSize;
 use anser_quic::{ByteCounts, Rejection};
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,7 +57,7 @@ pub struct NodeMeter {
     sync_bytes: Counter,
     hints_delivered: Counter,
     shards: OnceLock<Shards>,
-    keyspace_sizes: KeyspaceSizeMeter,
+    pub(crate) keyspace_sizes: KeyspaceSizeMeter,
     cluster: Mutex<ClusterState>,
     wan_traffic: Mutex<WanTraffic>,
     risks: Mutex<RiskMeter>,
@@ -298,7 +299,7 @@ impl NodeMeter {
         let Some(record) = &cluster.record else { return };
         for (keyspace, bytes) in self.keyspace_bytes(record) {
             self.requests.of_keyspace(Some(keyspace.id)).record(keyspace.name.as_str());
-            gauge!("anser_keyspace_bytes", "keyspace" => keyspace.name.to_string()).set(bytes as f64);
+            self.keyspace_sizes.record(keyspace, bytes);
         }
         for entry in record.roster.iter().filter(|entry| entry.member.node != self.me) {
             let pending = cluster.hints_pending.get(&entry.member.node).copied().unwrap_or(0);
@@ -346,8 +347,12 @@ impl NodeMeter {
     /// The reply to a client that asks for the keyspaces' sizes.
     pub(crate) fn describe_keyspace_sizes(&self) -> Outcome {
         let Some(record) = self.cluster().record.clone() else { return Outcome::Failed(Failure::NotReady) };
-        let sizes = self.keyspace_bytes(&record).into_iter();
-        Outcome::KeyspaceSizes(sizes.map(|(keyspace, bytes)| (keyspace.name.clone(), bytes)).collect())
+        let size = |(keyspace, bytes): (&Keyspace, u64)| KeyspaceSize {
+            name: keyspace.name.clone(),
+            bytes,
+            reached: self.keyspace_sizes.reached(keyspace.id),
+        };
+        Outcome::KeyspaceSizes(self.keyspace_bytes(&record).into_iter().map(size).collect())
     }
 
     /// Each keyspace of the record, with its estimated size on this node.

@@ -305,6 +305,7 @@ const GAUGES: &[(&str, &str)] = &[
     ("anser_sstables", "SSTables on disk. A growing number means that compaction is pending"),
     ("anser_table_bytes", "Bytes of the current SSTables and value tables"),
     ("anser_keyspace_bytes", "Estimated bytes of a keyspace in this node's SSTables and value tables"),
+    ("anser_keyspace_full", "1 while a keyspace has reached its quota or margin on this node"),
     (
         "anser_snapshot_pins",
         "Pins that keep the data of a backup's snapshot readable, one per shard and backup. The log says \

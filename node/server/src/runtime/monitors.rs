@@ -4,6 +4,7 @@ pub(super) mod client_expiry;
 pub(super) mod config_drift;
 pub(super) mod disk_hang;
 pub(super) mod disk_space;
+pub(super) mod keyspace_limits;
 pub(super) mod partial_cuts;
 pub(super) mod quarantine;
 pub(super) mod removed_peers;

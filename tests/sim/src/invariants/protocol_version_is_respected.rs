@@ -25,7 +25,9 @@ fn since(body: &Body) -> Version {
             | ReplicaReply::ListedWithResume(_),
         ) => Version::SEVEN,
         Body::Admin(AdminRequest::SampleRequests { .. }) => Version::SEVEN,
-        Body::Synced(SyncReply::UsageReport(_) | SyncReply::UsageSummary(_)) => Version::SEVEN,
+        Body::Synced(
+            SyncReply::UsageReport(_) | SyncReply::UsageSummary(_) | SyncReply::FullKeyspaces(_),
+        ) => Version::SEVEN,
         _ => Version::OLDEST,
     }
 }

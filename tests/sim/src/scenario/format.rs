@@ -409,6 +409,8 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
         | Fact::CertificatesChecked(_)
         | Fact::UnreachableChanged(_)
         | Fact::CutsChanged(_)
+        | Fact::KeyspaceLimitsReached(_)
+        | Fact::FullKeyspacesChanged(_)
         | Fact::DamageChanged(_)
         | Fact::QuarantineChanged(_)
         | Fact::HintsChanged { .. }

@@ -7,6 +7,7 @@ use crate::transport::shared::ClientCore;
 use anser_model::KeyspaceName;
 use anser_model::ring::NodeName;
 use anser_proto::client::{ClientRequest, ClusterReply, Outcome};
+use anser_proto::keyspace_limit::{KeyspaceLimit, KeyspaceSize};
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::{Capability, Role};
 use std::collections::BTreeMap;
@@ -19,6 +20,9 @@ use tokio::task::JoinSet;
 pub struct KeyspaceSizes {
     /// The estimated bytes on disk of each keyspace, over all its replicas. Empty if no member has replied.
     pub bytes: BTreeMap<KeyspaceName, u64>,
+    /// The keyspaces that refuse writes because they have reached a limit on some member. If both limits are
+    /// reached, this is the quota.
+    pub full: BTreeMap<KeyspaceName, KeyspaceLimit>,
     /// The members that the sums omit, sorted: they are down, did not reply, or run a release before 0.7.0.
     pub omitted: Vec<NodeName>,
 }
@@ -41,7 +45,11 @@ impl Client {
                 total.omitted.push(name);
                 continue;
             };
-            for (keyspace, bytes) in sizes {
+            for KeyspaceSize { name: keyspace, bytes, reached } in sizes {
+                if let Some(limit) = reached {
+                    let known = total.full.entry(keyspace.clone()).or_insert(limit);
+                    *known = limit.min(*known);
+                }
                 let sum = total.bytes.entry(keyspace).or_default();
                 *sum = sum.saturating_add(bytes);
             }
@@ -51,7 +59,7 @@ impl Client {
     }
 }
 
-async fn ask(shared: &ClientCore, peer: Option<Arc<Peer>>) -> Option<Vec<(KeyspaceName, u64)>> {
+async fn ask(shared: &ClientCore, peer: Option<Arc<Peer>>) -> Option<Vec<KeyspaceSize>> {
     // An older node could not decode the request.
     if !survey::version_of(shared, peer.as_ref()?).await?.supports(Capability::UsageReports) {
         return None;

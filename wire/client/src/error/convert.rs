@@ -51,6 +51,16 @@ impl Error {
         Error::new(ErrorKind::DataLost, Objection::LostPage)
     }
 
+    /// The error of a write that a full keyspace has refused, unless an earlier attempt is in doubt.
+    pub(crate) fn of_full_keyspace(last: &OpError) -> Option<Error> {
+        match &last.cause {
+            Cause::Denied(Failure::Declined(why @ Objection::KeyspaceFull { .. })) if !last.maybe_applied => {
+                Some(Error::new(ErrorKind::DiskFull, format!("unavailable: {why}")))
+            }
+            _ => None,
+        }
+    }
+
     /// Converts the error of a write in `keyspace`.
     pub(crate) fn of_write(error: PutError, keyspace: &KeyspaceName) -> Error {
         if error == PutError::UnknownKeyspace { unknown_keyspace(keyspace) } else { error.into() }

@@ -89,7 +89,8 @@ pub enum ErrorKind {
     Unavailable,
     /// Request queues stayed full until the timeout. Retryable.
     Overloaded,
-    /// The disks of the key's replicas are nearly full. Reads and deletes still work.
+    /// The disks of the key's replicas are nearly full, or the keyspace has reached its quota or margin.
+    /// Reads and deletes still work.
     DiskFull,
     /// No node could be reached. Retryable.
     Unreachable,

@@ -69,7 +69,11 @@ impl Error {
             Cause::Denied(failure) if failure.is_data_loss() => return Error::data_lost(),
             Cause::NotReady => "the nodes are not serving, or a member runs a release before 0.6.0",
             Cause::Unconfirmed(why) => why,
-            _ => return Error::of_write(PutError::of(OpError { maybe_applied: false, ..last }), keyspace),
+            _ => {
+                let last = OpError { maybe_applied: false, ..last };
+                let full = Error::of_full_keyspace(&last);
+                return full.unwrap_or_else(|| Error::of_write(PutError::of(last), keyspace));
+            }
         };
         let message =
             format!("the transaction failed: {why}; nothing was written; see `anser cluster status`");

@@ -185,6 +185,7 @@ fn convert(last: OpError, keyspace: &KeyspaceName, is_write: bool) -> Error {
     match &last.cause {
         Cause::Denied(Failure::NotLinearizable) if is_definite => Error::not_linearizable(keyspace),
         Cause::Denied(failure) if is_definite && failure.is_data_loss() => Error::data_lost(),
+        _ if let Some(error) = Error::of_full_keyspace(&last) => error,
         _ if is_write => Error::of_linearizable_write(PutError::of(last), keyspace),
         _ => Error::of_read(last, keyspace),
     }

@@ -18,6 +18,8 @@ pub(crate) struct WriteError {
     pub error: PutError,
     /// Set if the context named another revision. The released [`PutError`] has no variant for that.
     pub mismatch: Option<Mismatch>,
+    /// Set if the keyspace is full. [`PutError::DiskFull`] cannot name it.
+    pub full_keyspace: Option<Box<crate::Error>>,
 }
 
 impl WriteError {
@@ -26,13 +28,14 @@ impl WriteError {
             Cause::Denied(failure) if !last.maybe_applied => failure.mismatch(),
             _ => None,
         };
-        WriteError { error: PutError::of(last), mismatch }
+        let full_keyspace = crate::Error::of_full_keyspace(&last).map(Box::new);
+        WriteError { error: PutError::of(last), mismatch, full_keyspace }
     }
 }
 
 impl From<PutError> for WriteError {
     fn from(error: PutError) -> WriteError {
-        WriteError { error, mismatch: None }
+        WriteError { error, mismatch: None, full_keyspace: None }
     }
 }
 

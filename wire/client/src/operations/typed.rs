@@ -50,6 +50,7 @@ impl Commands<'_> {
             Cause::Denied(Failure::SupersedeNeeded) if is_definite => Error::supersede_needed(keyspace),
             Cause::Denied(Failure::NotLinearizable) if is_definite => Error::not_linearizable(keyspace),
             Cause::Denied(ref failure) if is_definite && failure.is_data_loss() => Error::data_lost(),
+            _ if let Some(error) = Error::of_full_keyspace(&last) => error,
             _ if is_write => Error::of_update(PutError::of(last), keyspace),
             _ => Error::of_read(last, keyspace),
         }

@@ -200,11 +200,12 @@ pub(super) async fn write(
     };
     let shared = &target.client.shared;
     let name = target.name()?;
-    let WriteError { error, mismatch } = match shared.write(name, key, body, context, options).await {
+    let WriteError { error, mismatch, .. } = match shared.write(name, key, body, context, options).await {
         Ok((Written { context, receipt }, site)) => {
             let revision = RevisionToken::peek(&context).and_then(|token| token.0).map(Revision::of);
             return Ok(Stored { context, receipt, site, revision });
         }
+        Err(WriteError { full_keyspace: Some(error), .. }) => return Err(*error),
         Err(error) => error,
     };
     if let Some(Mismatch(current)) = mismatch {

@@ -14,13 +14,19 @@
 #[cfg(test)]
 mod tests;
 
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::discriminant;
 use serde::{Deserialize, Serialize};
 
 /// Every option at its default, in the order of the tags.
-const DEFAULTS: &[KeyspaceOption] = &[KeyspaceOption::SetOrder(SetOrder::Executor)];
+const DEFAULTS: &[KeyspaceOption] =
+    &[KeyspaceOption::SetOrder(SetOrder::Executor), KeyspaceOption::Quota(None)];
+/// Sizes are estimates, which could stay above a smaller quota after all keys are deleted.
+const QUOTA_BYTES_MIN: u64 = 1 << 20;
+/// The units of a quota, largest first.
+const SIZE_UNITS: [(&str, u64); 4] = [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10)];
 
 /// How a plain `SET` in an available keyspace is ordered among the other writes of its key.
 ///
@@ -43,6 +49,8 @@ pub enum SetOrder {
 pub enum KeyspaceOption {
     /// How a plain `SET` is ordered. A linearizable keyspace accepts only the default.
     SetOrder(SetOrder),
+    /// About the most bytes that the keyspace may store on each node, and at least 1 MiB. `None` is no quota.
+    Quota(Option<u64>),
 }
 
 /// The options of a keyspace that differ from their defaults.
@@ -65,6 +73,7 @@ impl KeyspaceOption {
     pub fn name(self) -> &'static str {
         match self {
             KeyspaceOption::SetOrder(_) => "set_order",
+            KeyspaceOption::Quota(_) => "quota",
         }
     }
 
@@ -72,6 +81,8 @@ impl KeyspaceOption {
     pub fn value(self) -> String {
         match self {
             KeyspaceOption::SetOrder(order) => order.name().into(),
+            KeyspaceOption::Quota(None) => "off".into(),
+            KeyspaceOption::Quota(Some(bytes)) => exact_size(bytes),
         }
     }
 
@@ -90,13 +101,23 @@ impl KeyspaceOption {
                 "it is linearizable, so consensus orders its writes; omit the option, or use an available \
                  keyspace",
             ),
-            KeyspaceOption::SetOrder(_) => None,
+            KeyspaceOption::Quota(Some(..QUOTA_BYTES_MIN)) => {
+                Some("a quota is at least 1MiB; give a size with its unit, such as 10GiB, or `off`")
+            }
+            KeyspaceOption::SetOrder(_) | KeyspaceOption::Quota(_) => None,
         }
     }
 
     fn has_tag_of(self, other: KeyspaceOption) -> bool {
         discriminant(&self) == discriminant(&other)
     }
+}
+
+/// A size in the largest unit that needs no rounding.
+fn exact_size(bytes: u64) -> String {
+    let unit = SIZE_UNITS.into_iter().find(|(_, unit)| bytes >= *unit && bytes.is_multiple_of(*unit));
+    let (name, unit) = unit.unwrap_or(("B", 1));
+    format!("{}{name}", bytes / unit)
 }
 
 impl KeyspaceOptions {
@@ -108,6 +129,14 @@ impl KeyspaceOptions {
     /// Whether every option has its default.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// The bytes of the [quota](KeyspaceOption::Quota), if there is one.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.0.iter().find_map(|option| match option {
+            KeyspaceOption::Quota(bytes) => *bytes,
+            _ => None,
+        })
     }
 
     /// Every option that this build knows, including those at their defaults.

@@ -114,6 +114,11 @@ impl Failure {
         matches!(self, Failure::Declined(Objection::DamagedKey))
     }
 
+    /// Whether a write was refused because its keyspace is [full](Objection::KeyspaceFull).
+    pub fn is_full_keyspace(&self) -> bool {
+        matches!(self, Failure::Declined(Objection::KeyspaceFull { .. }))
+    }
+
     /// Replaces an objection with its text, for a client without [`crate::Capability::Objections`].
     pub fn replace_objection_with_text(&mut self) {
         if let Failure::Declined(objection) = self {

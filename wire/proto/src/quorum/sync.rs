@@ -6,6 +6,7 @@
 //! Invariant: syncers see only hashes. Key states travel from replica to replica ([`crate::replicate`]).
 
 use crate::damage::DamageReport;
+use crate::keyspace_limit::FullKeyspaces;
 use crate::quorum::catch_up::RelayedCatchUp;
 use crate::quorum::cut::CutReport;
 use crate::risk::{ExpiringClient, RiskReport};
@@ -187,6 +188,9 @@ pub enum SyncReply {
     UsageReport(Box<UsageReport>),
     /// A collector's sum of the reports, sent to each member that has reported.
     UsageSummary(Box<UsageSummary>),
+    /// The keyspaces that are full on the sender, repeated like `Cut`. Needs
+    /// [`crate::Capability::KeyspaceLimits`].
+    FullKeyspaces(FullKeyspaces),
 }
 
 /// The problems of a running member, which failure detection does not reveal. The default has none. Only
@@ -262,6 +266,7 @@ impl SyncReply {
             | SyncReply::Damage(_)
             | SyncReply::UsageReport(_)
             | SyncReply::UsageSummary(_)
+            | SyncReply::FullKeyspaces(_)
             | SyncReply::Condition(_) => true,
             SyncReply::DifferingTrees { .. }
             | SyncReply::TreeRepaired { .. }

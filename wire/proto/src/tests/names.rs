@@ -296,6 +296,7 @@ fn sync_reply_name(reply: &SyncReply) -> &'static str {
         SyncReply::Cut(_) => "cut",
         SyncReply::UsageReport(_) => "usage report",
         SyncReply::UsageSummary(_) => "usage summary",
+        SyncReply::FullKeyspaces(_) => "full keyspaces",
         SyncReply::Damage(_) => "damage",
         SyncReply::Risks(_) => "risks",
         SyncReply::Condition(_) => "condition",

@@ -2,6 +2,7 @@
 
 use crate::Body;
 use crate::client::{ClientReply, Outcome};
+use crate::keyspace_limit::KeyspaceLimit;
 use crate::objection::Objection;
 use anser_model::types::operation::Rejection;
 use anser_model::{Hlc, KeyspaceName};
@@ -20,6 +21,7 @@ pub(super) fn samples() -> Vec<Body> {
         Objection::InvalidSnapshot,
         Objection::ExtensionUnsupported,
         Objection::NoRoomForAnyAttempt,
+        Objection::KeyspaceFull { keyspace: KeyspaceName::default(), limit: KeyspaceLimit::Margin },
     ];
     let reply =
         |objection: Objection| ClientReply { clock: Hlc(7), outcome: Outcome::Failed(objection.into()) };
@@ -41,5 +43,6 @@ pub(super) fn name(objection: &Objection) -> &'static str {
         Objection::ExtensionUnsupported => "extension unsupported",
         Objection::DamagedKey => "damaged key",
         Objection::NoRoomForAnyAttempt => "no room for any attempt",
+        Objection::KeyspaceFull { .. } => "keyspace full",
     }
 }

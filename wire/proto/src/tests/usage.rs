@@ -2,6 +2,7 @@
 
 use super::samples::node;
 use crate::client::{ClientReply, ClientRequest, Outcome};
+use crate::keyspace_limit::{KeyspaceLimit, KeyspaceSize};
 use crate::quorum::sync::SyncReply;
 use crate::usage::{Activity, KeyspaceUsage, MemberUsage, UsageDetails, UsageReport, UsageSummary};
 use crate::{Body, TrafficClass};
@@ -26,12 +27,16 @@ pub(super) fn samples() -> Vec<Body> {
     let details = UsageDetails { members: vec![(node(1), member)], keyspaces: keyspaces.clone() };
     let summary = UsageSummary { reporting: 13, activity: activity.clone(), details: Some(details) };
     let report = UsageReport { activity, member, keyspaces, is_watched: true };
-    let outcome = Outcome::KeyspaceSizes(vec![(KeyspaceName::default(), 300)]);
+    let size =
+        KeyspaceSize { name: KeyspaceName::default(), bytes: 300, reached: Some(KeyspaceLimit::Quota) };
+    let outcome = Outcome::KeyspaceSizes(vec![size]);
+    let full = [(KeyspaceId(2), KeyspaceLimit::Quota), (KeyspaceId(300), KeyspaceLimit::Margin)];
     vec![
         Body::Synced(SyncReply::UsageReport(Box::new(report))),
         Body::Synced(SyncReply::UsageSummary(Box::new(summary))),
         Body::Client(ClientRequest::DescribeKeyspaceSizes),
         Body::ClientReply(ClientReply { clock: Hlc::from_ms(12), outcome }),
+        Body::Synced(SyncReply::FullKeyspaces(full.into())),
     ]
 }
 

@@ -42,6 +42,12 @@ pub(crate) fn translate_reply(client: Version, reply: &mut Body) {
         *outcome = final_unknown();
     }
     if let Outcome::Failed(failure) = outcome
+        && failure.is_full_keyspace()
+        && !client.supports(Capability::KeyspaceLimits)
+    {
+        *failure = Failure::DiskFull;
+    }
+    if let Outcome::Failed(failure) = outcome
         && !client.supports(Capability::Objections)
     {
         failure.replace_objection_with_text();
@@ -96,6 +102,7 @@ mod tests {
     use anser_model::types::pages::Pages;
     use anser_model::{Hlc, Key, RingVersion};
     use anser_proto::consensus::register::ExecuteReply;
+    use anser_proto::keyspace_limit::KeyspaceLimit;
     use anser_proto::objection::Objection;
     use anser_proto::queries::scan::{ScanReply, ScannedKey};
     use anser_proto::queries::snapshot::{KeyPage, PinnedKey, SnapshotReply};
@@ -123,6 +130,16 @@ mod tests {
         assert!(
             matches!(translated(Version::SIX, hidden), Outcome::Ring(ring) if ring.record == HIDDEN_REASON)
         );
+    }
+
+    #[test]
+    fn old_clients_get_the_error_of_a_full_disk_for_a_full_keyspace() {
+        let objection = Objection::KeyspaceFull { keyspace: Default::default(), limit: KeyspaceLimit::Quota };
+        let full = Outcome::Failed(objection.into());
+        assert_eq!(translated(Version::SEVEN, full.clone()), full);
+        for client in [Version::FOUR, Version::SIX] {
+            assert_eq!(translated(client, full.clone()), Outcome::Failed(Failure::DiskFull));
+        }
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! Ends the calls of a decided batch, and those that add data while disk space is low.
+//! Ends the calls of a decided batch, and those that add data while disk space is low or their keyspace
+//! is full.
 
 use super::Proposer;
 use crate::consensus::call::RegisterCall;
@@ -16,16 +17,20 @@ impl Proposer {
     pub(super) fn finish_batch(&mut self, verdicts: Vec<Verdict>, cx: &mut Cx<'_>) {
         cx.out.count(Count::Register(RegisterCount::Batch(count_u32(verdicts.len()))));
         let lacks_room = self.target.lacks_room(cx.view);
+        let full_keyspace = self.target.full_keyspace(cx.view);
         // The register has no result of these calls, and this decision ends all earlier proposals.
         let is_refused = |at| verdicts.get(at) == Some(&Verdict::NoRoom);
         self.queue.batched_at(is_refused).for_each(RegisterCall::mark_superseded);
         // The votes of this round may have shown that a shortage has ended.
-        if self.has_lacked_room && !lacks_room {
+        if self.has_lacked_room && !lacks_room && full_keyspace.is_none() {
             self.queue.put_back(is_refused);
         }
         // This returns the blocked calls to the queue, before `finish` answers all that remain.
         self.parking.on_decided(&mut self.queue, &verdicts, self.round_us, cx);
         self.queue.finish(verdicts, |call, verdict| {
+            if let (Verdict::NoRoom, Some(failure)) = (&verdict, &full_keyspace) {
+                return Err(Setback::Final(failure.clone()));
+            }
             let lacks_room = match call.request.is_move() {
                 true => self.is_superseding || self.target.lacks_room_to_move(cx.view, &call.request),
                 false => lacks_room,

@@ -27,6 +27,12 @@ impl CreationIntent {
         CreationIntent { is_resumed: path.as_deref().is_some_and(Path::exists), path }
     }
 
+    /// The intent to set the keyspace's quota, which lasts until its keys are written.
+    pub fn of_quota(&self) -> CreationIntent {
+        let path = self.path.as_ref().map(|path| path.with_extension("quota"));
+        CreationIntent { is_resumed: path.as_deref().is_some_and(Path::exists), path }
+    }
+
     /// Stores the record. A failure only causes a warning.
     pub fn store(&self) {
         if let Some(path) = &self.path

@@ -231,6 +231,7 @@ impl<'a> CheckedRestore<'a> {
                 overwrite,
                 level: consistency,
                 may_have_created: AtomicBool::new(intent.is_resumed),
+                owes_quota: AtomicBool::new(intent.of_quota().is_resumed),
                 intent,
             };
             let target = self.patience.retry(is_outage, || preparation.run()).await;

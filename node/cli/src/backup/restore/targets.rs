@@ -2,6 +2,7 @@
 
 use super::creation::CreationIntent;
 use super::fitness::Demand;
+use super::quota::DeferredQuota;
 use crate::bulk::preflight;
 use crate::bulk::saved::SavedKeyspace;
 use crate::bulk::siblings::KeyModel;
@@ -9,7 +10,7 @@ use crate::definition;
 use crate::failure::{Failure, FailureKind};
 use crate::output;
 use crate::ring_error::explain;
-use anser_client::keyspaces::{ChangeError, Keyspace, Properties, Replicas};
+use anser_client::keyspaces::{ChangeError, Keyspace, KeyspaceOption, Properties, Replicas};
 use anser_client::linearizable::Mode;
 use anser_client::{Client, ErrorKind, KeyspaceName, Level, RingError};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,6 +27,7 @@ pub(super) struct RestoreTarget {
     pub is_created: bool,
     pub model: KeyModel,
     pub intent: CreationIntent,
+    pub quota: Option<DeferredQuota>,
 }
 
 /// The work that makes one keyspace ready. It can be repeated after any failure.
@@ -39,6 +41,8 @@ pub(super) struct TargetPreparation<'a> {
     pub level: Level,
     /// Whether an earlier attempt has created the keyspace, or has had an unknown outcome.
     pub may_have_created: AtomicBool,
+    /// Whether this restore, or an interrupted one, has given the keyspace the other options of its backup.
+    pub owes_quota: AtomicBool,
     pub intent: CreationIntent,
 }
 
@@ -76,7 +80,10 @@ impl TargetPreparation<'_> {
         require_level(client, &name, level).await?;
         let all = preflight::definitions(client).await?;
         let actual = all.iter().find(|known| known.name == name).unwrap_or(definition);
-        if let Some(differences) = differences(actual, definition) {
+        let quota = self.deferred_quota(actual);
+        let mut eventual = actual.clone();
+        eventual.options.extend(quota.as_ref().map(|quota| quota.option));
+        if let Some(differences) = differences(&eventual, definition) {
             output::note(&format!("keyspace {name} differs from the backup: {differences}"));
         }
         if definition.is_linearizable && !actual.is_linearizable {
@@ -84,7 +91,48 @@ impl TargetPreparation<'_> {
                 "warning: keyspace {name} is not linearizable, so it has no revisions and no conditional writes"
             ));
         }
-        Ok(RestoreTarget { name, is_created, model: KeyModel::of(actual), intent: self.intent.clone() })
+        Ok(RestoreTarget {
+            name,
+            is_created,
+            model: KeyModel::of(actual),
+            intent: self.intent.clone(),
+            quota,
+        })
+    }
+
+    /// The quota that is left to set. One that the keyspace already has stays.
+    fn deferred_quota(&self, actual: &SavedKeyspace) -> Option<DeferredQuota> {
+        let bytes = self.definition.options.quota_bytes()?;
+        let intent = self.intent.of_quota();
+        if actual.options.quota_bytes().is_some() {
+            intent.remove();
+            return None;
+        }
+        let option = KeyspaceOption::Quota(Some(bytes));
+        self.owes_quota.load(Ordering::Relaxed).then(|| DeferredQuota {
+            keyspace: actual.name.clone(),
+            option,
+            intent,
+        })
+    }
+
+    /// Sets the backup's options, except for the quota. If the cluster or the certificate does not allow
+    /// that, the difference is reported.
+    async fn restore_options(&self) -> Result<(), Failure> {
+        let TargetPreparation { client, definition, .. } = *self;
+        let mut options = definition.options.clone();
+        if options.quota_bytes().is_some() {
+            self.intent.of_quota().store();
+            self.owes_quota.store(true, Ordering::Relaxed);
+            options.extend([KeyspaceOption::Quota(None)]);
+        }
+        if options.is_empty() {
+            return Ok(());
+        }
+        match client.set_keyspace_options(&definition.name, options.as_slice()).await {
+            Err(RingError::NotAllowed | RingError::OldMembers(_)) => Ok(()),
+            result => explain(client, result).await,
+        }
     }
 
     /// Creates the keyspace with the closest properties that the cluster accepts. Returns false if a
@@ -110,7 +158,7 @@ impl TargetPreparation<'_> {
             self.intent.remove();
         }
         created.map_err(|failure| failure.at("cannot create it"))?;
-        restore_options(client, definition).await?;
+        self.restore_options().await?;
         restore_feed(client, definition).await.map(|()| true)
     }
 
@@ -118,7 +166,7 @@ impl TargetPreparation<'_> {
     async fn complete(&self, existing: &SavedKeyspace) -> Result<bool, Failure> {
         let TargetPreparation { client, definition, level, .. } = *self;
         if existing.options.is_empty() {
-            restore_options(client, definition).await?;
+            self.restore_options().await?;
         }
         if existing.feed_ms.is_none() {
             restore_feed(client, definition).await?;
@@ -153,7 +201,7 @@ impl TargetPreparation<'_> {
             return Ok(());
         }
         self.intent.store();
-        restore_options(client, definition).await?;
+        self.restore_options().await?;
         restore_feed(client, definition).await?;
         let mut result = client.alter_keyspace(&existing.name, properties.clone()).await;
         // Once for the read level, and once for the write level.
@@ -202,18 +250,6 @@ pub(super) async fn holds_keys(client: &Client, name: &KeyspaceName, level: Leve
     let first =
         client.keyspace(name.as_str()).scan().keys_only().all_reachable().level(level).limit(1).next().await;
     Ok(first.transpose().map_err(|error| Failure::from(error).at(format_args!("keyspace {name}")))?.is_some())
-}
-
-/// Sets the backup's options, unless the cluster or the certificate does not allow that. The difference is
-/// then reported.
-async fn restore_options(client: &Client, definition: &SavedKeyspace) -> Result<(), Failure> {
-    if definition.options.is_empty() {
-        return Ok(());
-    }
-    match client.set_keyspace_options(&definition.name, definition.options.as_slice()).await {
-        Err(RingError::NotAllowed | RingError::OldMembers(_)) => Ok(()),
-        result => explain(client, result).await,
-    }
 }
 
 /// Turns the feed on if the backup has one, unless the cluster or the certificate does not allow that. The

@@ -48,7 +48,7 @@ const LOST_LOCKS: &str = "not run, since its transaction has lost its locks afte
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Purpose {
     Commit,
-    /// Disk space is low, so it commits only if it turns out to be a [move](Workspace::is_move_since).
+    /// Additions are refused, so it commits only if it turns out to be a [move](Workspace::is_move_since).
     Move,
     /// Its writes are discarded.
     Rehearsal,
@@ -74,16 +74,26 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let mut lock_wait = LongLockWait::new(session);
     let mut slow_wait = SlowReplicaWait::default();
     let mut room_wait = RoomWait::new(session);
+    let mut first_refusal: Option<Box<StoreError>> = None;
     // The listing limits the number of its extensions, and the deadline that of the waits. A move waits for
     // room as long as its client does.
     loop {
         let started = Instant::now();
         let submitted = submit(plan, purpose, &listing.keys, deadline.start_by()).await;
         // Only now is the call measured, so that it costs nothing while the disks have room.
-        if purpose == Purpose::Commit && matches!(submitted, Err(Failure::Store(StoreError::DiskFull))) {
-            purpose = Purpose::Move;
-            deadline.extend();
-            continue;
+        if let Err(Failure::Store(error)) = &submitted
+            && error.is_refused_addition()
+        {
+            // The call is no move. Only its first refusal tells a full keyspace from full disks.
+            if let Some(refusal) = first_refusal.take() {
+                return Err(Failure::Store(*refusal));
+            }
+            if purpose == Purpose::Commit {
+                first_refusal = Some(Box::new(error.clone()));
+                purpose = Purpose::Move;
+                deadline.extend();
+                continue;
+            }
         }
         if let Err(Failure::Store(error)) = &submitted
             && deadline.is_awaited()

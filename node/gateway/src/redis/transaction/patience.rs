@@ -96,7 +96,7 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
             return result;
         }
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
-        let lacks_room = matches!(result, Err(Failure::Store(StoreError::DiskFull)));
+        let lacks_room = matches!(&result, Err(Failure::Store(error)) if error.is_refused_addition());
         if lacks_room && (sequel == Sequel::JobRecord || (may_restart && plan.session.is_rq_worker())) {
             if room_wait.pause().await.is_none() {
                 return result;

@@ -11,6 +11,7 @@ use crate::disk::{self, Disk};
 use crate::runtime::actors::budget;
 use crate::runtime::actors::clock::NodeClock;
 use crate::runtime::actors::threads::Arbiters;
+use crate::runtime::monitors::keyspace_limits::KeyspaceLimitMonitor;
 use crate::runtime::monitors::{
     client_expiry, config_drift, disk_hang, disk_space, partial_cuts, quarantine, removed_peers,
     stalled_rebuild, stuck_actors, upgrade, usage_reports, wan_traffic,
@@ -118,8 +119,9 @@ impl Node {
         ::metrics::gauge!("anser_disk_reserve_bytes").set(reserve as f64);
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
         let mut monitors = JoinSet::new();
+        let limits = KeyspaceLimitMonitor::new(config.keyspace_margin);
         let disk_monitor =
-            disk_space::watch(config.data_dir.clone(), reserve, disk.handle(), switchboard.clone());
+            disk_space::watch(config.data_dir.clone(), reserve, limits, disk.handle(), switchboard.clone());
         monitors.spawn_local(disk_monitor);
         monitors.spawn_local(quarantine::watch(config.data_dir.clone(), quarantined, switchboard.clone()));
         monitors.spawn_local(stalled_rebuild::watch(switchboard.clone()));

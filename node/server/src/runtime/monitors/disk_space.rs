@@ -3,6 +3,7 @@
 //!
 //! Deliberately absent: refusing requests, which the replicas do.
 
+use super::keyspace_limits::KeyspaceLimitMonitor;
 use crate::config::ByteSize;
 use crate::disk::{DiskHandle, Space, try_to_write};
 use crate::runtime::switchboard::Switchboard;
@@ -16,6 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// While writes are refused, the store releases unused space at this interval. By the first time, the
 /// memtables have been flushed.
 const RECLAIM_EVERY: Duration = Duration::from_secs(10);
+/// The interval while only a keyspace's margin is reached. It is longer, since other keyspaces still write.
+const RECLAIM_AT_MARGIN_EVERY: Duration = Duration::from_secs(60);
 /// Sixteenths of the reserve below which no compaction starts, and below which a running one is aborted.
 const COMPACTION_START_SIXTEENTHS: u64 = 6;
 const COMPACTION_ABORT_SIXTEENTHS: u64 = 5;
@@ -70,8 +73,15 @@ fn assess(space: Space, reserve: u64, before: SpaceLevel) -> DiskSpace {
     DiskSpace { level, free_bytes, writable_bytes }
 }
 
-/// Publishes changes in disk space until the task is aborted. `reserve` is in bytes.
-pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchboard: Arc<Switchboard>) {
+/// Publishes changes in disk space and of the full keyspaces, until the task is aborted. `reserve` is in
+/// bytes.
+pub(crate) async fn watch(
+    dir: PathBuf,
+    reserve: u64,
+    mut limits: KeyspaceLimitMonitor,
+    disk: DiskHandle,
+    switchboard: Arc<Switchboard>,
+) {
     let mut published = DiskSpace::default();
     let mut every = tokio::time::interval(POLL_INTERVAL);
     let mut reclaims_at = Instant::now() + RECLAIM_EVERY;
@@ -95,12 +105,16 @@ pub(crate) async fn watch(dir: PathBuf, reserve: u64, disk: DiskHandle, switchbo
             published = room;
             switchboard.publish(Fact::DiskSpaceChanged(room));
         }
+        limits.check(space, room, reserve, &switchboard);
         let now = Instant::now();
-        if room.level == SpaceLevel::Enough {
+        let is_enough = room.level == SpaceLevel::Enough;
+        if is_enough && !limits.is_margin_reached() {
             reclaims_at = now + RECLAIM_EVERY;
         } else if reclaims_at <= now && !space.read_only {
-            reclaims_at = now + RECLAIM_EVERY;
+            reclaims_at = now + if is_enough { RECLAIM_AT_MARGIN_EVERY } else { RECLAIM_EVERY };
             disk.reclaim_space();
+        } else if !is_enough {
+            reclaims_at = reclaims_at.min(now + RECLAIM_EVERY);
         }
         let may_be_written = || assess(there, reserve, SpaceLevel::Full).level != SpaceLevel::Full;
         if disk.is_read_only() && may_be_written() && can_be_written(&dir).await {

@@ -17,6 +17,11 @@ impl Record {
         }
     }
 
+    /// The quota of a keyspace on each node, if it has one.
+    pub fn quota_bytes(&self, keyspace: KeyspaceId) -> Option<u64> {
+        self.options.get(&keyspace)?.quota_bytes()
+    }
+
     /// The options of a keyspace. An unknown keyspace has none.
     pub fn options_of(&self, keyspace: KeyspaceId) -> KeyspaceOptions {
         self.options.get(&keyspace).cloned().unwrap_or_default()

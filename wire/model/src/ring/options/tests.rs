@@ -109,6 +109,32 @@ fn options_have_their_golden_bytes_and_are_not_sent_with_the_record() {
 }
 
 #[test]
+fn quota_fits_both_modes_has_its_golden_bytes_and_leaves_other_options_alone() {
+    let quota = |bytes| set(&[KeyspaceOption::Quota(bytes)]);
+    let record = apply(&linearizable(), &quota(Some(1 << 21))).unwrap().unwrap();
+    assert_eq!(record.quota_bytes(ORDERS), Some(1 << 21));
+    assert_eq!(record.quota_bytes(KeyspaceId(1)), None);
+    assert!(record.encode().ends_with(&[1, 2, 1, 1, 1, 0x80, 0x80, 0x80, 0x01]));
+    assert_eq!(Record::decode(&record.encode()).as_ref(), Ok(&record));
+    let event = record.events_since(&linearizable(), 0, None).remove(0);
+    assert_eq!(event.description, "altered keyspace orders quota=2MiB");
+
+    let both = apply(&in_timestamp_order(), &quota(Some(1 << 20))).unwrap().unwrap();
+    let removed = apply(&both, &quota(None)).unwrap().unwrap();
+    assert_eq!(removed.options, in_timestamp_order().options);
+    let refusal = apply(&both, &quota(Some(10))).unwrap_err().to_string();
+    assert!(refusal.contains("`quota = 10B`: a quota is at least 1MiB"), "{refusal}");
+}
+
+#[test]
+fn only_a_marked_cluster_has_the_margin_by_default() {
+    let upgraded = crate::id::ClusterId([7; 16]).with_removal_by_default();
+    assert!(!upgraded.has_margin_by_default());
+    let new = upgraded.with_margin_by_default();
+    assert!(new.has_margin_by_default() && new.has_removal_by_default());
+}
+
+#[test]
 fn unknown_and_non_canonical_options_are_refused() {
     let bytes = in_timestamp_order().encode();
     let earlier_sections = &bytes[..bytes.len() - 5];

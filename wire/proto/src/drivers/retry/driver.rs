@@ -185,7 +185,9 @@ impl RetryDriver {
     pub fn awaits_kept_reply(&self) -> bool {
         let error = self.error();
         let is_temporary = match &error.cause {
-            Cause::Denied(failure) => matches!(failure, Failure::BadClock { .. } | Failure::DiskFull),
+            Cause::Denied(failure) => {
+                matches!(failure, Failure::BadClock { .. } | Failure::DiskFull) || failure.is_full_keyspace()
+            }
             _ => true,
         };
         self.keeping.is_some() && !self.is_extension_refused && error.maybe_applied && is_temporary
