@@ -19,6 +19,9 @@ use std::time::Duration;
 /// The time for a member's reply, after the end of its sample. The member may well be overloaded.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A member, with its sample or the reason why it has given none.
+type MemberSample = (NodeName, Result<RequestSample, NoSample>);
+
 /// Why a member has given no sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -44,7 +47,7 @@ impl Client {
         &self,
         cluster: &ClusterReply,
         duration: Duration,
-    ) -> Result<Vec<(NodeName, Result<RequestSample, NoSample>)>, RingError> {
+    ) -> Result<Vec<MemberSample>, RingError> {
         self.shared.runtime.check()?;
         if self.shared.endpoint.credentials().identity().kind != Kind::Operator {
             return Err(RingError::NotAllowed);

@@ -120,7 +120,7 @@ impl RequestSampler {
     fn count_call(&self, client: &str, keyspace: &KeyspaceName, keys: &[Key]) {
         let mut state = self.lock();
         for key in keys {
-            state.count(client, &Visit::to_key(keyspace, key, Amount { requests: 1, bytes: 0 }));
+            state.count(client, &Visit::of_key(keyspace, key, Amount { requests: 1, bytes: 0 }));
         }
     }
 

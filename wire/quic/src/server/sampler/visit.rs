@@ -50,37 +50,37 @@ impl<'a> Visit<'a> {
     /// `None` for a request that uses no data.
     pub fn of(request: &'a ClientRequest) -> Option<Visit<'a>> {
         let amount = Amount { requests: 1, bytes: request.payload_bytes() as u64 };
-        let to_keyspace = |keyspace| Visit { keyspace, key: None, group: None, amount };
+        let of_keyspace = |keyspace| Visit { keyspace, key: None, group: None, amount };
         Some(match request {
-            ClientRequest::Put(put) => Visit::to_key(&put.keyspace, &put.key, amount),
-            ClientRequest::Get(get) => Visit::to_key(&get.keyspace, &get.key, amount),
-            ClientRequest::CopyKey(copy) => Visit::to_key(&copy.keyspace, &copy.key, amount),
+            ClientRequest::Put(put) => Visit::of_key(&put.keyspace, &put.key, amount),
+            ClientRequest::Get(get) => Visit::of_key(&get.keyspace, &get.key, amount),
+            ClientRequest::CopyKey(copy) => Visit::of_key(&copy.keyspace, &copy.key, amount),
             ClientRequest::Execute(execute) => Visit::of_commands(execute)?,
-            ClientRequest::ScanRange(range) => Visit::to_range(&range.keyspace, &range.keys, amount),
+            ClientRequest::ScanRange(range) => Visit::of_range(&range.keyspace, &range.keys, amount),
             ClientRequest::Wait(wait) => Visit::of_wait(wait, amount),
             ClientRequest::Follow(follow) => Visit::of_wait(&follow.wait, amount),
-            ClientRequest::Scan(scan) => to_keyspace(&scan.keyspace),
-            ClientRequest::ScanGroups(page) => to_keyspace(&page.scan.keyspace),
-            ClientRequest::Feed(feed) => to_keyspace(&feed.keyspace),
-            ClientRequest::Snapshot(snapshot) => to_keyspace(snapshot.keyspaces().first().copied()?),
+            ClientRequest::Scan(scan) => of_keyspace(&scan.keyspace),
+            ClientRequest::ScanGroups(page) => of_keyspace(&page.scan.keyspace),
+            ClientRequest::Feed(feed) => of_keyspace(&feed.keyspace),
+            ClientRequest::Snapshot(snapshot) => of_keyspace(snapshot.keyspaces().first().copied()?),
             _ => return None,
         })
     }
 
-    pub fn to_key(keyspace: &'a KeyspaceName, key: &'a Key, amount: Amount) -> Visit<'a> {
+    pub fn of_key(keyspace: &'a KeyspaceName, key: &'a Key, amount: Amount) -> Visit<'a> {
         let key: &[u8] = key.as_bytes();
         Visit { keyspace, key: Some(key), group: leading_group(key), amount }
     }
 
-    fn to_range(keyspace: &'a KeyspaceName, range: &'a GroupRange, amount: Amount) -> Visit<'a> {
+    fn of_range(keyspace: &'a KeyspaceName, range: &'a GroupRange, amount: Amount) -> Visit<'a> {
         let group: &[u8] = range.group().as_key().as_bytes();
         Visit { keyspace, key: None, group: Some(group), amount }
     }
 
     fn of_wait(wait: &'a WaitRequest, amount: Amount) -> Visit<'a> {
         match &wait.selection {
-            WatchSelection::Key(key) => Visit::to_key(&wait.keyspace, key, amount),
-            WatchSelection::Range(range) => Visit::to_range(&wait.keyspace, range, amount),
+            WatchSelection::Key(key) => Visit::of_key(&wait.keyspace, key, amount),
+            WatchSelection::Range(range) => Visit::of_range(&wait.keyspace, range, amount),
         }
     }
 
@@ -92,7 +92,7 @@ impl<'a> Visit<'a> {
         let command_bytes: usize = commands.iter().map(Command::payload_bytes).sum();
         let bytes = requests * execute.key.as_bytes().len() + command_bytes;
         let amount = Amount { requests: requests as u64, bytes: bytes as u64 };
-        (requests > 0).then(|| Visit::to_key(&execute.keyspace, &execute.key, amount))
+        (requests > 0).then(|| Visit::of_key(&execute.keyspace, &execute.key, amount))
     }
 
     pub fn subjects(&self, client: &str, record: Option<&Record>) -> Subjects {
