@@ -120,9 +120,8 @@ impl Node {
         ::metrics::gauge!("anser_memory_target_bytes").set(config.memory_bytes as f64);
         let mut monitors = JoinSet::new();
         let limits = KeyspaceLimitMonitor::new(config.keyspace_margin);
-        let disk_monitor =
-            disk_space::watch(config.data_dir.clone(), reserve, limits, disk.handle(), switchboard.clone());
-        monitors.spawn_local(disk_monitor);
+        let dir = config.data_dir.clone();
+        monitors.spawn_local(disk_space::watch(dir, reserve, limits, disk.handle(), switchboard.clone()));
         monitors.spawn_local(quarantine::watch(config.data_dir.clone(), quarantined, switchboard.clone()));
         monitors.spawn_local(stalled_rebuild::watch(switchboard.clone()));
         monitors.spawn_local(config_drift::watch(config.clone(), switchboard.clone()));
