@@ -12,8 +12,9 @@ use anser_client::keyspaces::{KeyspaceLimit, KeyspaceOption};
 use anser_client::{Client, KeyspaceName, RingError};
 use std::time::Duration;
 
-/// The time that the nodes get to flush their memtables, and to compare the sizes with the new quotas.
-const MEASURING_TIME: Duration = Duration::from_secs(3);
+/// The time that the nodes get to flush their memtables, and to compare the sizes with the new quotas. A
+/// shard that has just flushed for another quota first waits 5 s.
+const MEASURING_TIME: Duration = Duration::from_secs(8);
 
 /// A quota that a keyspace gets once its keys are written.
 #[derive(Clone, Debug)]
