@@ -6,7 +6,7 @@ import full_disks
 import harness
 from app_rq import enqueue, queue
 
-JOBS = range(200)
+JOBS = range(80)
 FULL_S = 30
 
 

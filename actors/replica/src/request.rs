@@ -263,7 +263,7 @@ fn apply(
             Ok(())
         }
         KeyAction::Trim(extinct) => {
-            trim(shard, extinct, key, stored, out)?;
+            trim(shard, now, extinct, key, stored, out)?;
             operation.acknowledge(shard, stored, out);
             Ok(())
         }

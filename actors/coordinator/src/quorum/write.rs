@@ -454,10 +454,10 @@ impl QuorumWrite {
 
 impl WriteOrigin {
     /// Whether a reloaded state still contains the effect of the request, which produced the `sent` state.
-    fn is_in(self, mut reloaded: KeyState, sent: &KeyState) -> bool {
+    fn is_in(self, reloaded: KeyState, sent: &KeyState) -> bool {
         match self {
             WriteOrigin::Put { rid, issued, .. } => reloaded.has_seen(&rid, issued),
-            WriteOrigin::Update { .. } => !reloaded.merge(sent).changed,
+            WriteOrigin::Update { .. } => reloaded.includes_writes_of(sent),
         }
     }
 }

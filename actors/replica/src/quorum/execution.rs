@@ -214,6 +214,7 @@ pub(crate) fn erase(
 /// Removes entries from a key's context, once tombstone GC has found all their versions to be `extinct`.
 pub(crate) fn trim(
     shard: &mut Shard,
+    now: Now,
     extinct: &Context,
     key: &StoreKey,
     stored: &mut StoredState,
@@ -229,6 +230,6 @@ pub(crate) fn trim(
     } else {
         shard.contexts.dismiss(key);
     }
-    shard.contexts.remember(key, extinct);
+    shard.contexts.remember(key, extinct, now.tick);
     Ok(())
 }

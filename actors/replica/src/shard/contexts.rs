@@ -2,7 +2,7 @@
 //! must trim.
 //!
 //! A trimmed entry returns with every token and state that was read before the trim, so a busy key would
-//! never lose it. The shard therefore remembers the latest trims, and repeats them on each long context.
+//! never lose it. The shard therefore remembers recent trims, and repeats them on each long context.
 //!
 //! Deliberately absent: durability, and a scan for long contexts. Only a write lengthens a context, and the
 //! next write after a restart indexes its key again.
@@ -11,6 +11,7 @@ use super::Shard;
 use super::tombstones::TombstoneIndex;
 use alloc::collections::{BTreeMap, VecDeque};
 use anser_model::{Context, KeyState};
+use anser_proto::Tick;
 use anser_storage::StoreKey;
 use bytes::Bytes;
 
@@ -18,6 +19,9 @@ use bytes::Bytes;
 const TRIMS_BYTES_MAX: usize = 1 << 20;
 /// Memory used by a remembered trim in addition to its key and entries.
 const TRIM_OVERHEAD_BYTES: usize = 160;
+/// A remembered trim gives way to a new one only at this age. If more keys are written in turn than there is
+/// room for, each trim would otherwise be evicted before the next write of its key.
+const TRIM_LIFETIME_US_MIN: u64 = 3_600_000_000;
 
 /// A shard's keys with long contexts.
 #[derive(Debug, Default)]
@@ -28,24 +32,25 @@ pub(crate) struct LongContexts {
     pub candidates: TombstoneIndex,
     /// The entries that the latest trim of each key has removed.
     trims: BTreeMap<Bytes, Context>,
-    /// The keys of `trims`, oldest first.
-    order: VecDeque<Bytes>,
+    /// The keys of `trims`, oldest first, with the times of their first trims.
+    order: VecDeque<(Bytes, Tick)>,
     bytes: usize,
 }
 
 impl LongContexts {
-    /// Records a key's trim, and evicts the oldest ones that no longer fit.
-    pub fn remember(&mut self, key: &StoreKey, extinct: &Context) {
+    /// Records a key's trim, if there is room for it.
+    pub fn remember(&mut self, key: &StoreKey, extinct: &Context, now: Tick) {
         let key = Bytes::copy_from_slice(key.as_bytes());
-        self.bytes += trim_bytes(&key, extinct);
+        let bytes = trim_bytes(&key, extinct);
+        while self.bytes + bytes > TRIMS_BYTES_MAX {
+            let is_old = |(_, at): &mut (Bytes, Tick)| now.since_us(*at) >= TRIM_LIFETIME_US_MIN;
+            let Some((oldest, _)) = self.order.pop_front_if(is_old) else { return };
+            self.bytes -= self.trims.remove(&oldest).map_or(0, |extinct| trim_bytes(&oldest, &extinct));
+        }
+        self.bytes += bytes;
         match self.trims.insert(key.clone(), extinct.clone()) {
             Some(earlier) => self.bytes -= trim_bytes(&key, &earlier),
-            None => self.order.push_back(key),
-        }
-        while self.bytes > TRIMS_BYTES_MAX
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.bytes -= self.trims.remove(&oldest).map_or(0, |extinct| trim_bytes(&oldest, &extinct));
+            None => self.order.push_back((key, now)),
         }
     }
 
@@ -93,18 +98,22 @@ mod tests {
     use anser_model::PartitionId;
 
     #[test]
-    fn oldest_trims_are_evicted() {
+    fn only_old_trims_are_evicted() {
         let at = |number: u32| {
             StoreKey::new(PartitionId(0), KEYSPACE, Default::default(), &key(&format!("{number:05}")))
         };
         let extinct = foreign(1, "v").context().clone();
         let mut contexts = LongContexts::default();
-        for number in (0..10_000).flat_map(|number| [number, number]) {
-            contexts.remember(&at(number), &extinct);
-        }
         let kept = TRIMS_BYTES_MAX / trim_bytes(at(0).as_bytes(), &extinct);
-        assert_eq!((contexts.trims.len(), contexts.order.len()), (kept, kept));
-        assert!(contexts.trims.contains_key(at(9_999).as_bytes()));
+        for (first, now) in [(0, Tick(0)), (20_000, Tick(TRIM_LIFETIME_US_MIN))] {
+            for number in (first..first + 10_000).flat_map(|number| [number, number]) {
+                contexts.remember(&at(number), &extinct, now);
+            }
+            assert_eq!(contexts.trims.len(), contexts.order.len());
+            assert!((kept - 1..=kept).contains(&contexts.trims.len()));
+            assert!(contexts.trims.contains_key(at(first).as_bytes()));
+            assert!(!contexts.trims.contains_key(at(first + 9_999).as_bytes()));
+        }
         assert!(!contexts.trims.contains_key(at(0).as_bytes()));
     }
 }

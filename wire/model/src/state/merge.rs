@@ -33,6 +33,25 @@ impl KeyState {
         if self.register.is_some() || other.register.is_some() {
             return MergeOutcome { changed: self.merge_register(other.register()), clashes: 0 };
         }
+        let mut merged = self.merge_versions(other);
+        // The context comes last. Otherwise `adopt` would take each of the other side's versions as seen.
+        if !self.context.covers(&other.context) {
+            self.context.merge(&other.context);
+            merged.changed = true;
+        }
+        merged
+    }
+
+    /// Whether this state of an available key has the effects of all writes in `other`. It may have
+    /// forgotten authors that `other` still lists, unless that has cells.
+    pub fn includes_writes_of(mut self, other: &KeyState) -> bool {
+        let outcome = if other.has_cells() { self.merge(other) } else { self.merge_versions(other) };
+        !outcome.changed
+    }
+
+    /// Merges everything but the context.
+    #[inline]
+    fn merge_versions(&mut self, other: &KeyState) -> MergeOutcome {
         let mut merged = MergeOutcome::default();
         // The superseded set and the watermark come first, since they judge the versions of both sides.
         let superseded_before = self.superseded.clone();
@@ -72,11 +91,6 @@ impl KeyState {
         }
         self.superseded.truncate();
         merged.changed |= self.superseded != superseded_before;
-        // The context comes last. Otherwise `adopt` would take each of the other side's versions as seen.
-        if !self.context.covers(&other.context) {
-            self.context.merge(&other.context);
-            merged.changed = true;
-        }
         merged
     }
 

@@ -41,10 +41,14 @@ impl KeyState {
     /// The Unix time in milliseconds by which more than `count` of the [stale](KeyState::stale_entries)
     /// authors had last written the key. `None` if there are not that many.
     pub fn stale_from_ms(&self, count: usize) -> Option<u64> {
-        let mut counters: Vec<u64> = self.stale_entries().entries().iter().map(|entry| entry.1).collect();
-        counters.sort_unstable();
-        // A counter that is not timed gives a time in 1970.
-        counters.get(count).map(|counter| Hlc(*counter).ms())
+        let newest_ms = self.newest().ms();
+        // A counter that is not timed gives a time in 1970. One that is ahead of the key says nothing about
+        // time either: the keys of a shard share their counter, which a wrong clock may have raised.
+        let time_ms = |counter: u64| Some(Hlc(counter).ms()).filter(|ms| *ms <= newest_ms).unwrap_or(0);
+        let stale = self.stale_entries();
+        let mut times_ms: Vec<u64> = stale.entries().iter().map(|(_, counter)| time_ms(*counter)).collect();
+        times_ms.sort_unstable();
+        times_ms.get(count).copied()
     }
 
     /// Removes the context entries that `extinct` covers, and returns whether there were any.

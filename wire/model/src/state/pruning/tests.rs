@@ -154,6 +154,28 @@ fn receipt_without_the_watermark_leaves_an_old_version_until_the_next_merge() {
 }
 
 #[test]
+fn state_that_has_forgotten_an_author_still_includes_its_write() {
+    let mut sent = KeyState::default();
+    mint(&mut sent, 1, &write(1, Supersedes::Older));
+    let mut later = sent.clone();
+    mint(&mut later, 2, &write(2, Supersedes::Older));
+    assert_eq!(authors(&later), [2]);
+    assert!(later.clone().includes_writes_of(&sent));
+    assert!(!sent.includes_writes_of(&later));
+    assert!(!KeyState::default().includes_writes_of(&later));
+}
+
+#[test]
+fn counter_that_another_key_has_raised_does_not_delay_a_trim() {
+    let mut state = KeyState::default();
+    for life in 1..=2 {
+        state.mint(author(life), time(1_000_000).0, &write(life, Supersedes::Older)).unwrap();
+    }
+    assert!(!state.prune_context());
+    assert_eq!(state.stale_from_ms(0), Some(0));
+}
+
+#[test]
 fn trimming_removes_only_the_given_entries_of_authors_without_a_live_version() {
     let mut state = KeyState::default();
     for life in 1..=4 {
