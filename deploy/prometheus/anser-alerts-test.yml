@@ -157,7 +157,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: page, keyspace: logs, limit: quota}
             exp_annotations:
-              summary: "keyspace logs refuses writes, because it has reached its quota on 2 of the nodes"
+              summary: "keyspace logs has reached its quota on 2 of the nodes"
               what_to_do: "Delete keys. For a quota, you can also raise it with `anser keyspace alter --quota`. For the margin, you can also add disk space. See deploy/docs/quotas.md."
 
   - name: index memory that crowds out the block cache alerts

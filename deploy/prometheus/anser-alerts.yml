@@ -353,7 +353,7 @@ groups:
         for: 5m
         labels: {severity: page}
         annotations:
-          summary: "keyspace {{ $labels.keyspace }} refuses writes, because it has reached its {{ $labels.limit }} on {{ $value }} of the nodes"
+          summary: "keyspace {{ $labels.keyspace }} has reached its {{ $labels.limit }} on {{ $value }} of the nodes"
           what_to_do: "Delete keys. For a quota, you can also raise it with `anser keyspace alter --quota`. For the margin, you can also add disk space. See deploy/docs/quotas.md."
 
       - alert: AnserManyKeysForMemory

@@ -2,7 +2,7 @@
 //!
 //! The usual thresholds are shares of a whole partition group, which a small keyspace never reaches beside a
 //! large one. A group is therefore compacted as soon as a run with keys of a full keyspace makes anything
-//! obsolete. At the margin, value tables are also vacated as if space were low.
+//! obsolete. At the margin, all keyspaces are also compacted as if space were low.
 //!
 //! Invariant (I-633): this work is paced by its size, since it rewrites the data of all keyspaces, and a
 //! keyspace can stay full for months.
@@ -28,6 +28,10 @@ pub(crate) struct FullKeyspaceWork {
 }
 
 impl FullKeyspaceWork {
+    fn is_at_margin(&self) -> bool {
+        self.keyspaces.values().any(|limit| *limit == KeyspaceLimit::Margin)
+    }
+
     fn has_keys_in(&self, run: &SortedRun) -> bool {
         let is_affected =
             |table: &TableSummary| table.keyspaces.iter().any(|id| self.keyspaces.contains_key(id));
@@ -41,7 +45,9 @@ impl Compactor {
         if self.full.keyspaces.is_empty() || now.tick < self.full.not_before {
             return None;
         }
-        let (start, bytes) = match self.most_obsolete_group(now) {
+        let at_margin = || self.best_under(now, Compactor::conditions_when_full);
+        let candidate = self.most_obsolete_group(now).or_else(|| self.full.is_at_margin().then(at_margin)?);
+        let (start, bytes) = match candidate {
             Some(candidate) => {
                 let bytes = candidate.bytes;
                 (Job::start_of(candidate), bytes)
@@ -50,6 +56,20 @@ impl Compactor {
         };
         self.full.not_before = now.tick.plus_ms(bytes / BYTES_PER_MS);
         Some(start)
+    }
+
+    /// A margin stops the writes that would make space low. Only low space would otherwise lower the
+    /// thresholds, and let a large SSTable be rewritten in the reserve.
+    fn conditions_when_full(&self, activity: ShardActivity, failures: usize) -> ShardConditions {
+        if !self.full.is_at_margin() {
+            return self.conditions(activity, failures);
+        }
+        let share = u64::try_from(failures.saturating_add(1)).unwrap_or(u64::MAX);
+        ShardConditions {
+            activity,
+            low_space: true,
+            free_bytes: self.space.free_bytes_with_reserve() / share,
+        }
     }
 
     /// The compaction that frees the most of what the runs with full keyspaces have made obsolete.
@@ -77,7 +97,7 @@ impl Compactor {
         // The threshold is a share of this size.
         runs.iter_mut().for_each(|run| run.data_bytes = 0);
         let failures = self.backoffs.get(&group_id).map_or(0, |backoff| backoff.failures);
-        let conditions = self.conditions(ShardActivity::Busy, failures);
+        let conditions = self.conditions_when_full(ShardActivity::Busy, failures);
         let merge_bytes_max = self.merge_bytes_max;
         GroupState { group_id, runs: &runs, conditions, failures, merge_bytes_max }.best(None)
     }
@@ -85,10 +105,10 @@ impl Compactor {
     /// Starts a batch of value tables, and returns its size too. Their garbage counts against no quota, but
     /// takes space from the margin.
     fn start_relocation_at_margin(&mut self, now: Now) -> Option<(Start, u64)> {
-        if !self.full.keyspaces.values().any(|limit| *limit == KeyspaceLimit::Margin) {
+        if !self.full.is_at_margin() {
             return None;
         }
-        let conditions = ShardConditions { low_space: true, ..self.conditions(ShardActivity::Busy, 0) };
+        let conditions = self.conditions_when_full(ShardActivity::Busy, 0);
         let mut available = self.shards.iter_mut().filter(|(number, _)| !self.running.contains_key(number));
         available.find_map(|(number, shard)| {
             // The usual relocations continue a batch.

@@ -390,12 +390,20 @@ impl Compactor {
 
     /// The highest-ranked compaction among all groups of the available shards.
     fn best(&self, now: Now) -> Option<CompactionCandidate> {
+        self.best_under(now, Compactor::conditions)
+    }
+
+    fn best_under(
+        &self,
+        now: Now,
+        conditions: fn(&Compactor, ShardActivity, usize) -> ShardConditions,
+    ) -> Option<CompactionCandidate> {
         let of_shard = |(number, shard): (u32, &Shard)| -> Vec<CompactionCandidate> {
             let activity = shard.activity(now.tick);
             let candidate = |(group, runs): (PartitionGroup, Vec<SortedRun>)| {
                 let group_id = (number, group);
                 let failures = self.backoffs.get(&group_id).map_or(0, |backoff| backoff.failures);
-                let conditions = self.conditions(activity, failures);
+                let conditions = conditions(self, activity, failures);
                 let merge_bytes_max = self.merge_bytes_max;
                 let state = GroupState { group_id, runs: &runs, conditions, failures, merge_bytes_max };
                 state.best(self.large_merges.get(&group_id))

@@ -249,6 +249,17 @@ pub struct DiskSpace {
     pub writable_bytes: u64,
 }
 
+impl DiskSpace {
+    /// The bytes that compaction could use if writes were refused.
+    pub fn free_bytes_with_reserve(self) -> u64 {
+        if self.level != SpaceLevel::Enough {
+            return self.free_bytes;
+        }
+        // Compaction's share is two thirds of the writable part of the reserve.
+        self.free_bytes.saturating_add(self.writable_bytes.saturating_sub(self.free_bytes) / 3 * 2)
+    }
+}
+
 /// Which writes the free disk space allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SpaceLevel {

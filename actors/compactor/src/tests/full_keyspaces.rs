@@ -39,10 +39,26 @@ fn only_the_deletes_of_a_full_keyspace_are_compacted_below_the_threshold() {
 
 #[test]
 fn group_that_is_too_large_to_merge_is_pruned() {
-    let mut compactor = compactor_at(Some(KeyspaceLimit::Margin), group(0, FULL, 1));
-    let space = DiskSpace { free_bytes: 100 * MIB, ..DiskSpace::default() };
-    compactor.handle(at(1), Event::Fact(Fact::DiskSpaceChanged(space)), &mut Outbox::new());
-    assert_eq!(wait(&mut compactor), (1, vec![(0, 1, DUTY)]));
+    // At the margin, the SSTable may even need a part of the reserve.
+    for (limit, free_mib) in [(KeyspaceLimit::Quota, 100), (KeyspaceLimit::Margin, 10)] {
+        let mut compactor = compactor_at(Some(limit), group(0, FULL, 1));
+        let writable_bytes = (free_mib + 135) * MIB;
+        let space = DiskSpace { free_bytes: free_mib * MIB, writable_bytes, ..DiskSpace::default() };
+        compactor.handle(at(1), Event::Fact(Fact::DiskSpaceChanged(space)), &mut Outbox::new());
+        assert_eq!(wait(&mut compactor), (1, vec![(0, 1, DUTY)]), "{limit:?}");
+    }
+}
+
+#[test]
+fn few_deletes_of_a_neighbour_and_a_small_drop_are_freed_only_at_the_margin() {
+    let mut dropped = group(0, NEIGHBOUR, 0);
+    dropped[0].dropped = 3 * MIB;
+    for tables in [group(0, NEIGHBOUR, 3 * MIB), dropped] {
+        for (limit, expected) in [(KeyspaceLimit::Quota, 0), (KeyspaceLimit::Margin, 1)] {
+            let (_, requested) = wait(&mut compactor_at(Some(limit), tables.clone()));
+            assert_eq!(requested.len(), expected, "{limit:?}");
+        }
+    }
 }
 
 /// I-633: the rewrites for a full keyspace have a bounded rate.

@@ -48,7 +48,7 @@ impl Target {
         self.lacks_room_by(view, false, |low| low.movable_bytes < request.payload_bytes() as u64)
     }
 
-    /// The refusal of additions, if the keyspace is full on a replica.
+    /// The refusal of additions, if the keyspace is full on its replicas.
     pub fn full_keyspace(&self, view: &View) -> Option<Failure> {
         view.full_keyspace(self.keyspace, &self.plan)
     }

@@ -82,7 +82,7 @@ impl Coordinator {
         !self.view.space.full_keyspaces.is_empty() && requester.is_client() && !is_retry
     }
 
-    /// Answers an addition if its keyspace is full on a replica of `key`. Returns whether it has.
+    /// Answers an addition if its keyspace is full on the replicas of `key`. Returns whether it has.
     #[cold]
     pub(super) fn refuse_if_full(
         &mut self,

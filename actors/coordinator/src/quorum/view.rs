@@ -7,7 +7,7 @@ use crate::quorum::latency::{HedgeBudget, Latency};
 use crate::quorum::node_map::NodeMap;
 use crate::quorum::probes::PeerProbes;
 use crate::quorum::read_budget::ReadBudget;
-use crate::quorum::route::{KeyspaceInfo, Plan, Ring};
+use crate::quorum::route::{KeyspaceInfo, Plan, Ring, RoutedReplica};
 use crate::quorum::shedding::Shedder;
 use crate::quorum::timers::OpNumber;
 use crate::space::SpaceReports;
@@ -16,6 +16,7 @@ use alloc::sync::Arc;
 use anser_machine::{Count, Outbox, Random};
 use anser_model::{GcGeneration, Hlc, Key, KeyspaceId, KeyspaceName, Level, NodeId, RingVersion};
 use anser_proto::client::Failure;
+use anser_proto::keyspace_limit::KeyspaceLimit;
 use anser_proto::objection::Objection;
 use anser_proto::quorum::gossip::PeerState;
 use anser_proto::replicate::{KeyLocation, ReadMode, ReplicaRequest};
@@ -113,15 +114,25 @@ impl View {
         Some((keyspace_info, ring.plan(&keyspace_info, key, level)))
     }
 
-    /// The refusal of a write that adds data, if its keyspace is full on a replica of the plan.
+    /// The refusal of a write that adds data, if its keyspace is full on the replicas of the plan (I-630).
     ///
-    /// One replica suffices, since it would get the write from the others, and never refuses that (I-630).
+    /// One replica at its quota suffices, since it would get the write from the others, and never refuses
+    /// that. The margin needs most of the nearest replicas, since one nearly full disk must stop no writes.
     pub fn full_keyspace(&self, keyspace: KeyspaceId, plan: &Plan) -> Option<Failure> {
         let reports = &self.space.full_keyspaces;
         if reports.is_empty() {
             return None;
         }
-        let limit = *plan.replicas.iter().find_map(|replica| reports.get(&replica.node)?.get(&keyspace))?;
+        let limit_at = |replica: &RoutedReplica| reports.get(&replica.node)?.get(&keyspace).copied();
+        let has_local = plan.replicas.iter().any(|replica| replica.local);
+        let nearest = || plan.replicas.iter().filter(|replica| replica.local || !has_local);
+        let limit = if plan.replicas.iter().any(|replica| limit_at(replica) == Some(KeyspaceLimit::Quota)) {
+            KeyspaceLimit::Quota
+        } else if 2 * nearest().filter_map(limit_at).count() > nearest().count() {
+            KeyspaceLimit::Margin
+        } else {
+            return None;
+        };
         let keyspace = self.ring.as_ref()?.record().keyspace_by_id(keyspace)?.name.clone();
         Some(Objection::KeyspaceFull { keyspace, limit }.into())
     }

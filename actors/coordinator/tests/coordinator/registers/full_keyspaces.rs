@@ -21,7 +21,7 @@ fn refusal(keyspace: &str) -> Outcome {
     )
 }
 
-/// I-630: one full replica refuses a key's additions, and nothing else.
+/// I-630: one replica at its quota refuses a key's additions, and nothing else.
 #[test]
 fn one_full_replica_refuses_additions_without_a_message_and_all_else_continues() {
     let mut bank = owned();
@@ -48,6 +48,19 @@ fn other_keyspaces_and_the_keys_of_other_nodes_are_not_refused() {
     assert_eq!(number(bank.execute(INCREMENT)), 1);
     fill(&mut bank.rig, KeyspaceId(1), &[1, 2, 3]);
     assert_eq!(number(bank.execute(INCREMENT)), 2);
+}
+
+#[test]
+fn margin_refuses_additions_only_once_most_replicas_have_reached_it() {
+    let limit = KeyspaceLimit::Margin;
+    let refusal = Outcome::Failed(Objection::KeyspaceFull { keyspace: name_of("bank"), limit }.into());
+    for (nodes, is_refused) in [(&[3][..], false), (&[2, 3], true)] {
+        let mut bank = owned();
+        let full = Arc::new(FullKeyspaces::from([(BANK, limit)]));
+        let reports = nodes.iter().map(|n| (node(*n), Arc::clone(&full))).collect();
+        bank.rig.handle(Event::Fact(Fact::FullKeyspacesChanged(Arc::new(reports))));
+        assert_eq!(outcome(&bank.run_command(INCREMENT)) == refusal, is_refused, "{nodes:?}");
+    }
 }
 
 /// I-631: a write that may have been applied is not refused before its register has looked for its result.

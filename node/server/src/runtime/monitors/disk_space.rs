@@ -186,6 +186,7 @@ mod tests {
                 Full => u64::MAX,
             };
             assert_eq!(room.free_bytes, u64::saturating_sub(free_bytes, left), "compaction's allowance");
+            assert_eq!(room.free_bytes_with_reserve(), u64::saturating_sub(free_bytes, 600));
             assert_eq!(room.writable_bytes, if expected == Full { 0 } else { free_bytes - 100 });
         }
         let large = 100 << 30;

@@ -1,7 +1,7 @@
 //! Decides which keyspaces are full on this node, from their sizes, their quotas and the free disk space.
 //!
-//! Invariant (I-634): a node that refuses writes for lack of space reports no margin. It protects its disk
-//! itself, and the other replicas must be able to continue without it.
+//! Invariant (I-634): a node that refuses writes for lack of space reaches no further margin, and one that
+//! cannot even store deletes reports nothing. It protects its disk itself.
 //!
 //! Deliberately absent: refusing requests, which the coordinators do.
 
@@ -34,15 +34,19 @@ struct SharedSpace {
     /// The free space beyond the reserve.
     spare_bytes: u64,
     margin_bytes_max: u64,
+    /// Whether the node refuses writes. It keeps the margins that it has reached, since it still counts among
+    /// the replicas without room.
+    is_low: bool,
 }
 
 impl SharedSpace {
-    /// `None` while the node refuses writes.
-    fn of(space: Space, room: DiskSpace, reserve: u64) -> Option<SharedSpace> {
+    fn of(space: Space, room: DiskSpace, reserve: u64) -> SharedSpace {
         let disk_bytes = space.used_bytes.saturating_add(space.free_bytes);
-        let margin_bytes_max = (disk_bytes / DISK_SHARE).max(reserve);
-        (room.level == SpaceLevel::Enough)
-            .then_some(SharedSpace { spare_bytes: room.free_bytes, margin_bytes_max })
+        SharedSpace {
+            spare_bytes: space.free_bytes.saturating_sub(reserve),
+            margin_bytes_max: (disk_bytes / DISK_SHARE).max(reserve),
+            is_low: room.level != SpaceLevel::Enough,
+        }
     }
 }
 
@@ -78,8 +82,12 @@ impl KeyspaceLimitMonitor {
             })
             .collect();
         let has_margin = self.has_margin.unwrap_or_else(|| record.cluster.has_margin_by_default());
-        let shared = SharedSpace::of(space, room, reserve).filter(|_| has_margin);
-        let full = assess(&keyspaces, shared, &self.full);
+        let shared = has_margin.then(|| SharedSpace::of(space, room, reserve));
+        let full = match room.level {
+            // No delete could end its report.
+            SpaceLevel::Full => FullKeyspaces::default(),
+            SpaceLevel::Low | SpaceLevel::Enough => assess(&keyspaces, shared, &self.full),
+        };
         if full != *self.full {
             log_changes(&record, &self.full, &full);
             self.full = Arc::new(full);
@@ -104,6 +112,8 @@ fn assess(
         let mut margin_bytes = keyspace.bytes.min(shared.margin_bytes_max);
         if before.get(&keyspace.id) == Some(&KeyspaceLimit::Margin) {
             margin_bytes = margin_bytes.saturating_add(margin_bytes / HYSTERESIS_DIVISOR);
+        } else if shared.is_low {
+            return None;
         }
         (shared.spare_bytes < margin_bytes).then_some(KeyspaceLimit::Margin)
     };
@@ -115,7 +125,7 @@ fn log_changes(record: &Record, before: &FullKeyspaces, after: &FullKeyspaces) {
         let name = &keyspace.name;
         match after.get(&keyspace.id) {
             Some(limit) => tracing::warn!(
-                "{}; writes that add data to this node's keys are refused; {}",
+                "{}; writes that add data to this node's keys may be refused; {}",
                 limit.cause(name),
                 limit.remedy(name)
             ),
@@ -143,7 +153,11 @@ mod tests {
             StoredKeyspace { id: ids[0], bytes: sizes[0], quota_bytes },
             StoredKeyspace { id: ids[1], bytes: sizes[1], quota_bytes: None },
         ];
-        let shared = spare_bytes.map(|spare_bytes| SharedSpace { spare_bytes, margin_bytes_max: 1_600 });
+        let shared = spare_bytes.map(|spare_bytes| SharedSpace {
+            spare_bytes,
+            margin_bytes_max: 1_600,
+            is_low: false,
+        });
         let before = before.map(|limit| (ids[0], limit)).into_iter().collect();
         let full = assess(&keyspaces, shared, &before);
         ids.map(|id| full.get(&id).copied())
@@ -177,15 +191,21 @@ mod tests {
         assert_eq!(limits([800, 10], None, Some(850), Some(Margin)), [None, None]);
     }
 
+    #[test]
+    fn margin_is_capped_by_the_disk_or_the_reserve() {
+        let space = Space { used_bytes: 1_500, free_bytes: 500, read_only: false };
+        for (reserve, spare_bytes, margin_bytes_max) in [(60, 440, 100), (300, 200, 300)] {
+            let shared = SharedSpace::of(space, DiskSpace::default(), reserve);
+            assert_eq!(shared, SharedSpace { spare_bytes, margin_bytes_max, is_low: false });
+        }
+    }
+
     /// I-634: a node whose disk is full leaves its keys to the other replicas.
     #[test]
-    fn margin_is_capped_by_the_disk_or_the_reserve_and_ends_while_space_is_low() {
-        let space = Space { used_bytes: 1_500, free_bytes: 500, read_only: false };
-        let room = |level| DiskSpace { level, free_bytes: 7, writable_bytes: 0 };
-        for (reserve, margin_bytes_max) in [(60, 100), (300, 300)] {
-            let shared = SharedSpace::of(space, room(SpaceLevel::Enough), reserve);
-            assert_eq!(shared, Some(SharedSpace { spare_bytes: 7, margin_bytes_max }));
-        }
-        assert_eq!(SharedSpace::of(space, room(SpaceLevel::Low), 600), None);
+    fn node_below_its_reserve_keeps_its_margins_and_reaches_no_others() {
+        let keyspaces = [1, 2].map(|id| StoredKeyspace { id: KeyspaceId(id), bytes: 800, quota_bytes: None });
+        let shared = SharedSpace { spare_bytes: 0, margin_bytes_max: 1_600, is_low: true };
+        let before = FullKeyspaces::from([(KeyspaceId(1), Margin)]);
+        assert_eq!(assess(&keyspaces, Some(shared), &before), before);
     }
 }
