@@ -2,7 +2,8 @@
 //!
 //! Invariant (I-425): a command outwaits an outage only within a raised `max_wait`, if it follows a
 //! [removal](super::session::removals), or if its client is a [worker](super::session::workers). It is
-//! repeated only after a failure without effect, and only while its client is connected.
+//! repeated only after a failure without effect, and only while its client is connected or it completes the
+//! move of a job.
 
 use super::session::Session;
 use super::session::removals::Sequel;
@@ -122,7 +123,10 @@ impl<'a> OutageWait<'a> {
     fn end_after_removal(&mut self, cause: Cause, sequel: Sequel, start_by: Instant) -> Option<Instant> {
         let session = self.session;
         let may_end = match cause {
-            Cause::DiskFull => sequel == Sequel::DueJob && session.removals.holds_due_job.get(),
+            // Once its client has left, the write would hold up the pops that free the space.
+            Cause::DiskFull if !session.is_known_connected() => false,
+            Cause::DiskFull if sequel == Sequel::DueJob => session.removals.holds_due_job.get(),
+            Cause::DiskFull => sequel == Sequel::ReturnedJob,
             Cause::Overloaded if sequel.has_only_copy() => true,
             _ => self.is_outage(cause),
         };
@@ -155,6 +159,10 @@ impl<'a> OutageWait<'a> {
         let session = self.session;
         if Instant::now() + PAUSE >= ends_at || session.store().is_removed() {
             return false;
+        }
+        if session.outlasts_client(sequel) {
+            sleep(PAUSE).await;
+            return true;
         }
         let stalls = session.store().sockets().detector();
         let last_stall = stalls.last_end();

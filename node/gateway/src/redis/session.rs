@@ -9,6 +9,7 @@ mod commands;
 pub(crate) mod events;
 mod info;
 mod key_locks;
+mod libraries;
 mod limits;
 pub(crate) mod peer_requests;
 pub(crate) mod protected_keys;

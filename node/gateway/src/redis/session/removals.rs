@@ -7,7 +7,9 @@
 //! take effect twice.
 
 use super::Session;
+use super::libraries::returns_sidekiq_job;
 use crate::store::WriteKind;
+use anser_model::Key;
 use anser_model::types::operation::{Command, Reply, SortedSetCommand};
 use std::cell::Cell;
 use std::time::Duration;
@@ -15,6 +17,8 @@ use tokio::time::Instant;
 
 /// A write follows a removal if it arrives within this time.
 const SEQUEL_DELAY_MAX: Duration = Duration::from_secs(2);
+/// No write outlasts its client unless the connection limit divided by this number is still free.
+const SPARE_CONNECTIONS_PARTS: usize = 4;
 
 /// The removals of one connection.
 #[derive(Default)]
@@ -47,6 +51,9 @@ pub(crate) enum Sequel {
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
     DueJob,
+    /// Sidekiq stores a job that it has popped on any connection, since it has failed or was interrupted. That
+    /// is a move too.
+    ReturnedJob,
     /// It may replace data, so its client must be known to wait.
     Block,
     /// The block with which Celery records a job that it has popped on another connection.
@@ -56,12 +63,17 @@ pub(crate) enum Sequel {
 impl Sequel {
     /// Whether the write only adds a job, so that a late execution can at worst repeat that job.
     pub(crate) fn is_harmless_when_late(self) -> bool {
-        matches!(self, Sequel::Addition | Sequel::DueJob | Sequel::JobRecord)
+        self == Sequel::Addition || self.has_only_copy()
     }
 
     /// Whether the write is known to hold the only copy of a job, which its library drops after an error.
     pub(crate) fn has_only_copy(self) -> bool {
-        matches!(self, Sequel::DueJob | Sequel::JobRecord)
+        self.is_move() || self == Sequel::JobRecord
+    }
+
+    /// Whether the write completes the move of a job between two keys.
+    pub(crate) fn is_move(self) -> bool {
+        matches!(self, Sequel::DueJob | Sequel::ReturnedJob)
     }
 }
 
@@ -121,7 +133,11 @@ impl Session {
     }
 
     /// Classifies the commands of a plain request, whose usual latest start is `start_by`.
-    pub(crate) fn sequel_of(&self, commands: &[Command], start_by: Instant) -> Sequel {
+    pub(crate) fn sequel_of(&self, key: &Key, commands: &[Command], start_by: Instant) -> Sequel {
+        let returns_job = |command| returns_sidekiq_job(key, command);
+        if !commands.is_empty() && commands.iter().all(returns_job) && self.is_linearizable() {
+            return Sequel::ReturnedJob;
+        }
         let writes = || commands.iter().filter(|command| !command.is_read());
         // A write that waits has postponed the `start_by` of the others in its pipeline.
         let follows = self.removals.waiting_writes.get() > 0 || self.is_soon_after_removal(start_by);
@@ -143,6 +159,14 @@ impl Session {
         }
     }
 
+    /// Whether a write continues if its client leaves. Sidekiq gives up after 5 s, and drops the job. The
+    /// connections of such clients must leave room for others.
+    pub(crate) fn outlasts_client(&self, sequel: Sequel) -> bool {
+        let connections_max = self.store().config().connections_max;
+        let spare_connections = connections_max / SPARE_CONNECTIONS_PARTS;
+        sequel.is_move() && self.service.clients.count() + spare_connections < connections_max
+    }
+
     /// Marks a write that may remove or store a job, until the result is dropped.
     pub(crate) fn begin_job_write(&self) -> JobWrite<'_> {
         self.removals.job_writes.update(|count| count + 1);
@@ -161,7 +185,7 @@ impl Session {
     pub(crate) fn follows_removal(&self, sequel: Sequel, start_by: Instant) -> bool {
         match sequel {
             Sequel::Nothing => false,
-            Sequel::Addition | Sequel::DueJob => true,
+            Sequel::Addition | Sequel::DueJob | Sequel::ReturnedJob => true,
             Sequel::Block => self.is_known_waiting() && self.is_soon_after_removal(start_by),
             Sequel::JobRecord => self.is_known_waiting(),
         }

@@ -1,7 +1,8 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
+use super::libraries::is_worker_key;
 use super::removals::{Sequel, is_push, takes_job};
-use super::workers::{is_rq_key, is_safe_to_resend};
+use super::workers::is_safe_to_resend;
 use super::{Session, unexpected_reply};
 use crate::auth::Caller;
 use crate::redis::outcome;
@@ -32,8 +33,8 @@ struct AllowedRequest {
     takes_job: bool,
     sequel: Sequel,
     pushes_due_job: bool,
-    /// Whether it is a linearizable write of RQ.
-    is_rq_write: bool,
+    /// Whether it is a linearizable write of RQ or Huey, from the host of a worker.
+    is_worker_write: bool,
 }
 
 /// A request that was [sent at once](Session::send_at_once).
@@ -65,7 +66,7 @@ impl Session {
         let request = self.allow(&key, &commands, start_by, Instant::now())?;
         self.count_write(&request);
         let AllowedRequest { caller, keyspace, .. } = &request;
-        let has_client = || !self.parted.is_cancelled();
+        let has_client = || !self.parted.is_cancelled() || self.outlasts_client(request.sequel);
         let presence = || self.presence();
         let persistence = self.complete(persistence, &request, &commands, &has_client, &presence);
         let result =
@@ -95,7 +96,7 @@ impl Session {
     ) -> Option<SentRequest> {
         let request = self.allow(key, commands, start_by, time.instant).ok()?;
         // A move or a kept reply needs its extension from the first attempt on.
-        let needs_extension = request.sequel == Sequel::DueJob || request.is_rq_write;
+        let needs_extension = request.sequel.is_move() || request.is_worker_write;
         if needs_extension || (request.is_write && self.store().may_have_abandoned_writes()) {
             return None;
         }
@@ -126,7 +127,7 @@ impl Session {
         commands: &[Command],
         is_awaited: Option<&dyn Fn() -> bool>,
     ) -> RequestResult {
-        let has_client = || !self.parted.is_cancelled();
+        let has_client = || !self.parted.is_cancelled() || self.outlasts_client(request.sequel);
         let presence = || self.presence();
         let persistence = match is_awaited {
             Some(is_awaited) => Persistence::patient(request.start_by, is_awaited),
@@ -153,7 +154,7 @@ impl Session {
             && self.is_known_connected()
             && self.is_on_worker_host();
         let keep_reply = match persistence.keep_reply {
-            KeepReply::IfNeeded if request.is_rq_write => KeepReply::Always,
+            KeepReply::IfNeeded if request.is_worker_write => KeepReply::Always,
             chosen => chosen,
         };
         Persistence {
@@ -163,7 +164,7 @@ impl Session {
             is_patient: persistence.is_patient
                 || is_of_worker
                 || (request.sequel != Sequel::Nothing && self.is_known_connected()),
-            is_move: persistence.is_move || request.sequel == Sequel::DueJob,
+            is_move: persistence.is_move || request.sequel.is_move(),
             ..persistence
         }
     }
@@ -188,8 +189,9 @@ impl Session {
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
         let takes_job = is_write && keyspace.is_linearizable && commands.iter().any(takes_job);
-        let sequel = self.sequel_of(commands, start_by);
-        let is_rq_write = is_write && keyspace.is_linearizable && is_rq_key(key) && self.is_on_worker_host();
+        let sequel = self.sequel_of(key, commands, start_by);
+        let is_worker_write =
+            is_write && keyspace.is_linearizable && is_worker_key(key) && self.is_on_worker_host();
         Ok(AllowedRequest {
             caller,
             keyspace,
@@ -201,7 +203,7 @@ impl Session {
             takes_job,
             sequel,
             pushes_due_job: sequel == Sequel::DueJob && commands.iter().any(is_push),
-            is_rq_write,
+            is_worker_write,
         })
     }
 

@@ -5,10 +5,9 @@
 //! processes, of which only one blocks for jobs, so its address identifies it. Where a command cannot wait
 //! any longer, its connection closes, as it would with a Redis that is down.
 //!
-//! RQ is recognized by its keys, since it also exits on an unknown outcome or a full disk.
-//!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
+use super::libraries::{is_rq_key, is_worker_key};
 use super::{RedisService, Session};
 use crate::lock::lock;
 use crate::store::{DELAY_WAIT_MAX, NodeHealth};
@@ -29,8 +28,6 @@ const HOSTS_MAX: usize = 16_384;
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The start of every key of RQ.
-const RQ_PREFIX: &[u8] = b"rq:";
 
 /// An address, and the linearizable keyspace in which it has blocked for a job.
 type WorkerHost = (IpAddr, KeyspaceId);
@@ -144,8 +141,12 @@ pub(crate) enum WorkerScope {
 
 impl WorkerScope {
     /// The scope for the commands of a plain request.
-    pub(crate) fn of(commands: &[Command]) -> WorkerScope {
-        if commands.iter().all(is_idempotent) { WorkerScope::Host } else { WorkerScope::BlockedConnections }
+    pub(crate) fn of(key: &Key, commands: &[Command]) -> WorkerScope {
+        if is_worker_key(key) || commands.iter().all(is_idempotent) {
+            WorkerScope::Host
+        } else {
+            WorkerScope::BlockedConnections
+        }
     }
 }
 
@@ -348,11 +349,6 @@ impl Session {
         let keyspace = self.keyspace().ok().filter(|keyspace| keyspace.is_linearizable)?;
         Some((self.client.address.ip(), keyspace.id))
     }
-}
-
-/// Whether a key belongs to RQ.
-pub(super) fn is_rq_key(key: &Key) -> bool {
-    key.as_bytes().starts_with(RQ_PREFIX)
 }
 
 /// Whether a second execution leaves the same data. A worker of Celery takes a lock and binds its queues with

@@ -49,7 +49,7 @@ impl CommandGroup {
             result = Box::pin(session.repeat_after_delay(suspects, result, attempt)).await;
             if let Some(write) = self.origins.iter().find(|origin| origin.is_write) {
                 let start_by = session.waits.start_by(write.arrival);
-                let wait = OutageWait::new(session, WorkerScope::of(&self.commands));
+                let wait = OutageWait::new(session, WorkerScope::of(&self.key, &self.commands));
                 result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
             } else {
                 result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
@@ -112,7 +112,7 @@ impl Pipeline {
         }
         let session = self.session.clone();
         self.tasks.push(async move {
-            let sequel = session.sequel_of(&group.commands, start_by);
+            let sequel = session.sequel_of(&group.key, &group.commands, start_by);
             let _job_write = (sequel != Sequel::Nothing).then(|| session.begin_job_write());
             let result =
                 session.execute_in_order(group.key.clone(), group.commands.clone(), start_by, None).await;

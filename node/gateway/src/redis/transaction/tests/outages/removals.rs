@@ -1,8 +1,8 @@
 //! The write with which a client stores a job that it has just removed outwaits an outage.
 //!
 //! I-425: a Redis command outwaits an outage only within a raised `max_wait`, if its client has just removed
-//! data, or if that is a worker. It runs once, and is repeated only while its client is connected. Also
-//! checked by `workers.rs`.
+//! data, or if that is a worker. It runs once, and is repeated only while its client is connected, or
+//! if it completes the move of a job. Also checked by `workers.rs`.
 
 use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, run_with, send};
 use crate::config::Config;
@@ -112,6 +112,50 @@ fn push_whose_client_has_left_is_not_repeated() {
         sleep(Duration::from_secs(30)).await;
         assert_eq!(other.run("LLEN queue").await, Frame::Integer(0));
     });
+}
+
+/// A command whose last argument is a job of Sidekiq.
+fn with_sidekiq_job(line: &str) -> String {
+    format!("{line} '{}'\r\n", r#"{"class":"Job","args":[],"jid":"b4a577ed"}"#)
+}
+
+#[test]
+fn job_that_sidekiq_returns_outwaits_an_outage_of_any_length_even_if_its_client_leaves() {
+    for (write, count) in [("ZADD retry 1", "ZCARD retry"), ("RPUSH app:queue:a", "LLEN app:queue:a")] {
+        for onset in ONSETS {
+            run(async |worker, other, outage| {
+                outage.begin(onset, 400);
+                send(worker, &with_sidekiq_job(write)).await;
+                sleep(Duration::from_secs(5)).await;
+                worker.stream.shutdown().await.unwrap();
+                assert_eq!(remaining_output(worker).await, ":1\r\n", "{write}");
+                assert_eq!(other.run(count).await, Frame::Integer(1), "{write}");
+            });
+        }
+    }
+}
+
+#[test]
+fn returned_job_outlasts_its_client_only_while_the_node_has_spare_connections() {
+    run_with(Config { connections_max: 2, ..fake::config() }, async |worker, _, outage| {
+        outage.begin(Onset::Refusal, 40);
+        send(worker, &with_sidekiq_job("ZADD retry 1")).await;
+        sleep(Duration::from_secs(5)).await;
+        worker.stream.shutdown().await.unwrap();
+        assert!(remaining_output(worker).await.starts_with("-NOREPLICAS"));
+    });
+}
+
+#[test]
+fn producer_of_sidekiq_and_other_programs_fail_at_the_usual_time() {
+    let of_sidekiq = ["LPUSH queue:a", "ZADD schedule 1"].map(with_sidekiq_job);
+    for write in of_sidekiq.iter().map(String::as_str).chain(["ZADD retry 1 a\r\n", "RPUSH queue:a a\r\n"]) {
+        run(async |producer, _, outage| {
+            outage.begin(Onset::Refusal, 20);
+            send(producer, write).await;
+            assert!(is_error(&producer.read().await, "NOREPLICAS"), "{write}");
+        });
+    }
 }
 
 #[test]

@@ -61,6 +61,20 @@ fn write_that_is_unsafe_to_resend_waits_only_on_the_connection_that_has_blocked(
 }
 
 #[test]
+fn any_write_of_huey_waits_on_every_connection() {
+    let cases = [("HDEL huey.results.app revoked", 0), ("LPUSH huey.redis.app next", 1)];
+    for (line, expected) in cases {
+        for onset in [Onset::Refusal, Onset::LostReply] {
+            run(async |popper, child, outage| {
+                start_worker(popper, child).await;
+                outage.begin(onset, 20);
+                assert_eq!(child.run(line).await, Frame::Integer(expected), "{line}");
+            });
+        }
+    }
+}
+
+#[test]
 fn idle_timeout_spares_a_worker_until_it_has_finished_its_job() {
     let config = Config { idle_timeout: Some(Duration::from_secs(10)), ..fake::config() };
     run_with(config, async |popper, _, _| {
