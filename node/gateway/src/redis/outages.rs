@@ -2,8 +2,8 @@
 //!
 //! Invariant (I-425): a command outwaits an outage only within a raised `max_wait`, if it follows a
 //! [removal](super::session::removals), or if its client is a [worker](super::session::workers). It is
-//! repeated only after a failure without effect, and only while its client is connected or it completes the
-//! move of a job.
+//! repeated only after a failure without effect, and only while its client is connected or if it stores
+//! a job of Sidekiq again.
 
 use super::session::Session;
 use super::session::removals::Sequel;
@@ -71,6 +71,10 @@ impl<'a> OutageWait<'a> {
         start_by: Instant,
     ) -> Option<Instant> {
         if error.is_damaged_key() {
+            // Only a repair ends that, and the key's other writers must see their own errors meanwhile.
+            if !self.session.is_known_connected() {
+                return None;
+            }
             self.worker_scope = WorkerScope::Nothing;
         }
         self.outwait(error.cause(), sequel, start_by).await

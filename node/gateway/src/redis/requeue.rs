@@ -66,7 +66,7 @@ impl<'a> RequeuingPop<'a> {
         let has_given_up = prompt_result.is_none() || self.has_client_given_up().await;
         if has_given_up {
             // This key may stay unavailable for long, which must not stop the writers of other keys.
-            session.drop_writes_except(key);
+            session.drop_writes_except([key]);
         }
         let mut replies = match prompt_result {
             Some(result) => result?,

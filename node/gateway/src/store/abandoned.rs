@@ -191,9 +191,9 @@ impl Abandonment {
         lock(&self.all.table).finish(self.number, target, count);
     }
 
-    /// Records that it will write only one target any more.
-    pub(crate) fn finish_all_except(&self, target: &WriteTarget) {
-        lock(&self.all.table).finish_all_except(self.number, target);
+    /// Records that it will write only these targets any more.
+    pub(crate) fn finish_all_except(&self, remaining: &WriteSet) {
+        lock(&self.all.table).finish_all_except(self.number, remaining);
     }
 }
 

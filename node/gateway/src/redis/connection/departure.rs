@@ -44,6 +44,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         } else if self.departure == Departure::Unnoticed && self.session.caller().is_ok() {
             self.departure = Departure::Noticed;
             self.abandon_writes();
+        } else if self.session.removals.has_outlasted_client.get() {
+            // That write may wait for long, which must not stop the writers of the connection's other keys.
+            self.closing.get_or_insert(CloseReason::Client);
+            self.session.drop_writes_except(self.pipeline.written_keys());
         }
     }
 

@@ -118,11 +118,11 @@ impl Session {
         }
     }
 
-    /// Drops the commands behind the running barrier, and records that it will write only this key.
-    pub(crate) fn drop_writes_except(&self, key: &Key) {
+    /// Drops the commands that have not started, and records that the others will write only these keys.
+    pub(crate) fn drop_writes_except<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
         self.has_quit.set(true);
         if let (Ok(keyspace), Some(abandonment)) = (self.keyspace(), &*self.abandonment.borrow()) {
-            abandonment.finish_all_except(&WriteTarget::Key(keyspace.id, key.clone()));
+            abandonment.finish_all_except(&WriteSet::of_keys(keyspace.id, keys));
         }
     }
 

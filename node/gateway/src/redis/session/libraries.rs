@@ -25,19 +25,20 @@ pub(super) fn is_worker_key(key: &Key) -> bool {
     is_rq_key(key) || key.as_bytes().starts_with(HUEY_PREFIX)
 }
 
-/// Whether Sidekiq stores a job that it has popped: for a retry, or in its queue when it stops. Its producers
-/// push to the other end.
-pub(super) fn returns_sidekiq_job(key: &Key, command: &Command) -> bool {
-    let is_job = |element: &[u8]| contains(element, SIDEKIQ_JOB_PROPERTY);
-    match command {
-        Command::SortedSet(SortedSetCommand::Add { members, .. }) => {
-            key.as_bytes().ends_with(SIDEKIQ_RETRIES) && matches!(&members[..], [(job, _)] if is_job(job))
-        }
-        Command::List(ListCommand::Push { end: End::Back, items, needs_key: false }) => {
-            contains(key.as_bytes(), SIDEKIQ_QUEUE) && items.iter().all(|job| is_job(job))
-        }
-        _ => false,
-    }
+/// Whether Sidekiq stores a failed job for its retry.
+pub(super) fn retries_sidekiq_job(key: &Key, command: &Command) -> bool {
+    let Command::SortedSet(SortedSetCommand::Add { members, .. }) = command else { return false };
+    key.as_bytes().ends_with(SIDEKIQ_RETRIES)
+        && matches!(&members[..], [(job, _)] if contains(job, SIDEKIQ_JOB_PROPERTY))
+}
+
+/// The end of a queue to which a command pushes jobs of Sidekiq. Its producers and its poller push to the
+/// front. A worker that stops pushes its interrupted jobs to the back.
+pub(super) fn pushed_sidekiq_end(key: &Key, command: &Command) -> Option<End> {
+    let Command::List(ListCommand::Push { end, items, needs_key: false }) = command else { return None };
+    let is_of_sidekiq = contains(key.as_bytes(), SIDEKIQ_QUEUE)
+        && items.iter().all(|job| contains(job, SIDEKIQ_JOB_PROPERTY));
+    is_of_sidekiq.then_some(*end)
 }
 
 fn contains(text: &[u8], part: &[u8]) -> bool {

@@ -7,10 +7,10 @@
 //! take effect twice.
 
 use super::Session;
-use super::libraries::returns_sidekiq_job;
+use super::libraries::{pushed_sidekiq_end, retries_sidekiq_job};
 use crate::store::WriteKind;
 use anser_model::Key;
-use anser_model::types::operation::{Command, Reply, SortedSetCommand};
+use anser_model::types::operation::{Command, End, Reply, SortedSetCommand};
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -29,6 +29,8 @@ pub(crate) struct SessionRemovals {
     pub(crate) holds_due_job: Cell<bool>,
     /// The number of its writes that outwait an outage after a removal.
     pub(crate) waiting_writes: Cell<usize>,
+    /// Whether one of those has [outlasted its client](Session::outlasts_client).
+    pub(crate) has_outlasted_client: Cell<bool>,
     /// The number of [`JobWrite`]s.
     job_writes: Cell<usize>,
 }
@@ -51,8 +53,8 @@ pub(crate) enum Sequel {
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
     DueJob,
-    /// Sidekiq stores a job that it has popped on any connection, since it has failed or was interrupted. That
-    /// is a move too.
+    /// Sidekiq stores a job that is due, has failed or was interrupted. That is a move too, and no later write
+    /// of the application depends on its order.
     ReturnedJob,
     /// It may replace data, so its client must be known to wait.
     Block,
@@ -134,13 +136,18 @@ impl Session {
 
     /// Classifies the commands of a plain request, whose usual latest start is `start_by`.
     pub(crate) fn sequel_of(&self, key: &Key, commands: &[Command], start_by: Instant) -> Sequel {
-        let returns_job = |command| returns_sidekiq_job(key, command);
-        if !commands.is_empty() && commands.iter().all(returns_job) && self.is_linearizable() {
-            return Sequel::ReturnedJob;
-        }
         let writes = || commands.iter().filter(|command| !command.is_read());
         // A write that waits has postponed the `start_by` of the others in its pipeline.
         let follows = self.removals.waiting_writes.get() > 0 || self.is_soon_after_removal(start_by);
+        let returns_job = |command| match pushed_sidekiq_end(key, command) {
+            Some(End::Front) => follows && self.removals.holds_due_job.get(),
+            // The producers of some other libraries push there too.
+            Some(End::Back) => self.has_host_popped(),
+            None => retries_sidekiq_job(key, command),
+        };
+        if !commands.is_empty() && commands.iter().all(returns_job) && self.is_linearizable() {
+            return Sequel::ReturnedJob;
+        }
         if !follows || writes().next().is_none() || !self.is_linearizable() {
             return Sequel::Nothing;
         }
@@ -160,11 +167,16 @@ impl Session {
     }
 
     /// Whether a write continues if its client leaves. Sidekiq gives up after 5 s, and drops the job. The
-    /// connections of such clients must leave room for others.
+    /// connections of such clients must leave room for others. Records it if the client has left.
     pub(crate) fn outlasts_client(&self, sequel: Sequel) -> bool {
         let connections_max = self.store().config().connections_max;
         let spare_connections = connections_max / SPARE_CONNECTIONS_PARTS;
-        sequel.is_move() && self.service.clients.count() + spare_connections < connections_max
+        let outlasts = sequel == Sequel::ReturnedJob
+            && self.service.clients.count() + spare_connections < connections_max;
+        if outlasts && self.parted.is_cancelled() {
+            self.removals.has_outlasted_client.set(true);
+        }
+        outlasts
     }
 
     /// Marks a write that may remove or store a job, until the result is dropped.

@@ -66,7 +66,7 @@ impl Session {
         let request = self.allow(&key, &commands, start_by, Instant::now())?;
         self.count_write(&request);
         let AllowedRequest { caller, keyspace, .. } = &request;
-        let has_client = || !self.parted.is_cancelled() || self.outlasts_client(request.sequel);
+        let has_client = || self.is_reply_awaited(request.sequel);
         let presence = || self.presence();
         let persistence = self.complete(persistence, &request, &commands, &has_client, &presence);
         let result =
@@ -127,7 +127,7 @@ impl Session {
         commands: &[Command],
         is_awaited: Option<&dyn Fn() -> bool>,
     ) -> RequestResult {
-        let has_client = || !self.parted.is_cancelled() || self.outlasts_client(request.sequel);
+        let has_client = || self.is_reply_awaited(request.sequel);
         let presence = || self.presence();
         let persistence = match is_awaited {
             Some(is_awaited) => Persistence::patient(request.start_by, is_awaited),
@@ -136,6 +136,11 @@ impl Session {
         let persistence = self.complete(persistence, &request, commands, &has_client, &presence);
         let result = self.store().resume(request.of(key, commands), first, failure, persistence).await;
         self.record_result(&request, result, Instant::now())
+    }
+
+    /// Whether the gateway goes on asking for the kept reply of a write in doubt.
+    fn is_reply_awaited(&self, sequel: Sequel) -> bool {
+        !self.parted.is_cancelled() || self.outlasts_client(sequel)
     }
 
     /// Adds what the connection knows to the limits of a request.

@@ -13,7 +13,7 @@ use crate::lock::lock;
 use crate::store::{DELAY_WAIT_MAX, NodeHealth};
 use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
 use anser_model::{Key, KeyspaceId};
-use foldhash::HashMap;
+use foldhash::{HashMap, HashSet};
 use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -36,6 +36,8 @@ type WorkerHost = (IpAddr, KeyspaceId);
 #[derive(Default)]
 pub(crate) struct WorkerHosts {
     states: Mutex<HashMap<WorkerHost, HostState>>,
+    /// The hosts from which any library has ever blocked for a job.
+    of_any_library: Mutex<HashSet<WorkerHost>>,
     /// Set until the node first has a quorum. The workers from before its start connect again meanwhile.
     are_unknown: AtomicBool,
 }
@@ -110,6 +112,8 @@ struct BlockedConnection {
 pub(super) struct SessionWorker {
     /// Set once it has blocked for a job.
     blocked: RefCell<Option<BlockedConnection>>,
+    /// The keyspace in which it has last blocked, whatever its library.
+    popped_in: Cell<Option<KeyspaceId>>,
     /// Set while a [`PopAttempt`] exists.
     is_popping: Cell<bool>,
     /// The first failure of its current pipeline in the current outage.
@@ -206,12 +210,30 @@ pub(crate) async fn await_first_quorum(service: Rc<RedisService>) {
 impl Session {
     /// Records that the client blocks for a job.
     pub(crate) fn record_blocking_pop(&self, queues: &[Key]) {
+        self.record_popping_host();
         let Some(host) = self.worker_host() else { return };
         let mut blocked = self.worker.blocked.borrow_mut();
         blocked.take_if(|blocked| blocked.host != host);
         let blocked = blocked.get_or_insert_with(|| BlockedConnection::new(&self.service.workers, host));
         blocked.release_job();
         blocked.is_rq = queues.iter().all(is_rq_key);
+    }
+
+    fn record_popping_host(&self) {
+        let Ok(keyspace) = self.keyspace() else { return };
+        if self.worker.popped_in.replace(Some(keyspace.id)) != Some(keyspace.id) {
+            let mut hosts = lock(&self.service.workers.of_any_library);
+            if hosts.len() >= HOSTS_MAX {
+                hosts.clear();
+            }
+            hosts.insert((self.client.address.ip(), keyspace.id));
+        }
+    }
+
+    /// Whether any library on the client's host has blocked for a job in the client's keyspace.
+    pub(super) fn has_host_popped(&self) -> bool {
+        let Ok(keyspace) = self.keyspace() else { return false };
+        lock(&self.service.workers.of_any_library).contains(&(self.client.address.ip(), keyspace.id))
     }
 
     /// Records an attempt of a blocking pop or move, until the result is dropped.

@@ -136,10 +136,10 @@ impl EntryTable {
         }
     }
 
-    /// Releases all targets of an entry except one.
-    pub(super) fn finish_all_except(&mut self, number: u64, kept: &WriteTarget) {
+    /// Releases all targets of an entry except some.
+    pub(super) fn finish_all_except(&mut self, number: u64, remaining: &WriteSet) {
         let targets = self.entries.get(&number).map_or(Vec::new(), |entry| entry.targets.clone());
-        for target in targets.iter().filter(|target| *target != kept) {
+        for target in targets.iter().filter(|target| !remaining.contains(target)) {
             self.release(number, target);
         }
     }

@@ -2,12 +2,16 @@
 //!
 //! I-425: a Redis command outwaits an outage only within a raised `max_wait`, if its client has just removed
 //! data, or if that is a worker. It runs once, and is repeated only while its client is connected, or
-//! if it completes the move of a job. Also checked by `workers.rs`.
+//! if it stores a job of Sidekiq again. Also checked by `workers.rs`.
 
+use super::super::threads::{Fault, run_with_faults};
 use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, run_with, send};
 use crate::config::Config;
 use crate::store::fake;
 use anser_model::KeyspaceId;
+use anser_proto::client::Failure;
+use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::objection::Objection;
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
@@ -124,6 +128,7 @@ fn job_that_sidekiq_returns_outwaits_an_outage_of_any_length_even_if_its_client_
     for (write, count) in [("ZADD retry 1", "ZCARD retry"), ("RPUSH app:queue:a", "LLEN app:queue:a")] {
         for onset in ONSETS {
             run(async |worker, other, outage| {
+                other.run("BRPOP jobs 1").await;
                 outage.begin(onset, 400);
                 send(worker, &with_sidekiq_job(write)).await;
                 sleep(Duration::from_secs(5)).await;
@@ -147,8 +152,44 @@ fn returned_job_outlasts_its_client_only_while_the_node_has_spare_connections() 
 }
 
 #[test]
+fn only_a_due_job_of_sidekiq_outlasts_its_client() {
+    let job_of_sidekiq = with_sidekiq_job("LPUSH queue:a");
+    for (push, length) in [(job_of_sidekiq.as_str(), 1), ("LPUSH queue:a other\r\n", 0)] {
+        run(async |poller, other, outage| {
+            other.run("ZADD schedule 1 due").await;
+            poller.exec(["ZREM schedule due", "ZREM retry due"].map(request)).await;
+            outage.begin(Onset::Refusal, 40);
+            send(poller, push).await;
+            sleep(Duration::from_secs(5)).await;
+            poller.stream.shutdown().await.unwrap();
+            sleep(Duration::from_secs(40)).await;
+            assert_eq!(other.run("LLEN queue:a").await, Frame::Integer(length), "{push}");
+        });
+    }
+}
+
+#[test]
+fn job_that_outlasts_its_client_holds_only_its_own_key_and_no_damaged_one() {
+    for (failure, is_held) in
+        [(Failure::Unavailable { needed: 2, alive: 1 }, true), (Objection::DamagedKey.into(), false)]
+    {
+        let fault = move |execute: &ExecuteRequest| {
+            (execute.key.as_bytes() == "retry").then(|| Fault::Refusal(failure.clone()))
+        };
+        run_with_faults(fault, async |[mut worker, mut other, ..], _| {
+            send(&mut worker, &(with_sidekiq_job("ZADD retry 1") + "RENAME queues behind\r\n")).await;
+            sleep(Duration::from_secs(5)).await;
+            worker.stream.shutdown().await.unwrap();
+            sleep(Duration::from_secs(5)).await;
+            assert_eq!(other.run("SADD queues a").await, Frame::Integer(1));
+            assert_eq!(is_error(&other.run("DEL retry").await, "TRYAGAIN"), is_held);
+        });
+    }
+}
+
+#[test]
 fn producer_of_sidekiq_and_other_programs_fail_at_the_usual_time() {
-    let of_sidekiq = ["LPUSH queue:a", "ZADD schedule 1"].map(with_sidekiq_job);
+    let of_sidekiq = ["LPUSH queue:a", "RPUSH queue:a", "ZADD schedule 1"].map(with_sidekiq_job);
     for write in of_sidekiq.iter().map(String::as_str).chain(["ZADD retry 1 a\r\n", "RPUSH queue:a a\r\n"]) {
         run(async |producer, _, outage| {
             outage.begin(Onset::Refusal, 20);
