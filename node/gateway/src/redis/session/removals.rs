@@ -53,8 +53,8 @@ pub(crate) enum Sequel {
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
     DueJob,
-    /// Sidekiq stores a job that is due, has failed or was interrupted. That is a move too, and no later write
-    /// of the application depends on its order.
+    /// Sidekiq stores a job that is due, has failed or was interrupted. That is a move too, and no later
+    /// write of the application depends on its order.
     ReturnedJob,
     /// It may replace data, so its client must be known to wait.
     Block,
