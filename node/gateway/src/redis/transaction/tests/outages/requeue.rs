@@ -109,15 +109,22 @@ fn prompt_pop_serves_a_client_that_may_have_closed_only_its_sending_side() {
 
 #[test]
 fn requeued_job_does_not_undo_a_later_delete() {
-    run(async |worker, other, _| {
+    let mut refusals = 0..4;
+    let fault = move |execute: &ExecuteRequest| {
+        let is_refused = execute.request.is_move() && refusals.next().is_some();
+        is_refused.then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+    };
+    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
         worker.run(HANDSHAKE).await;
+        other.run("RPUSH jobs a b").await;
         worker.fake.delay.set(Duration::from_millis(400));
-        send(worker, "BLPOP jobs 1\n").await;
+        send(&mut worker, "BLPOP jobs 1\n").await;
         sleep(Duration::from_millis(100)).await;
+        worker.fake.delay.set(Duration::ZERO);
         worker.stream.shutdown().await.unwrap();
         sleep(Duration::from_millis(100)).await;
         assert_eq!(other.run("DEL jobs").await, Frame::Integer(1));
-        remaining_output(worker).await;
+        remaining_output(&mut worker).await;
         assert_eq!(other.run("LLEN jobs").await, Frame::Integer(0));
     });
 }

@@ -38,7 +38,7 @@ fn host_that_runs_a_job_outwaits_an_outage_of_any_length() {
 
 #[test]
 fn client_of_sentinel_outwaits_an_outage_of_any_length_while_its_host_runs_a_job() {
-    run(async |popper, child, outage| {
+    run(async |child, popper, outage| {
         tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
         refer(outage);
         start_worker(popper, child).await;
