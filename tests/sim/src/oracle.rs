@@ -85,7 +85,7 @@ pub(crate) struct Oracle {
     pub rings: RingHistory,
     pub slots: Vec<KeyHistory>,
     pub writes: Vec<WriteHistory>,
-    /// The number of states that replicas have appended.
+    /// The number of states that replicas have appended, without trims.
     pub appends: u64,
     /// The history of the linearizable keyspaces, whose operations are not among `writes`.
     pub registers: Registers,
@@ -400,9 +400,10 @@ impl Oracle {
         state: &Bytes,
         mine: &dyn Fn(&Dot) -> bool,
     ) -> Appended {
-        self.appends += 1;
         let after = self.slots[slot].decode(state);
         let before = self.stores[node].append(shard, lsn, slot, after.clone());
+        let is_trim = after.context().len() < before.context().len() && after.digest() == before.digest();
+        self.appends += u64::from(!is_trim);
         let mut mints = Vec::new();
         for (rid, version) in after.live() {
             for dot in version.dots.iter().filter(|dot| mine(dot) && !before.context().contains(dot)) {

@@ -19,7 +19,7 @@ pub(crate) const DRAINED_US_MAX: u64 = 2 * PERIOD_US + 2 * JOURNAL_LIFE_MS * MS;
 /// The counters of a cluster with watches.
 #[derive(Debug)]
 pub(crate) struct Activity {
-    /// The appends to all commit logs.
+    /// The appends to all commit logs, except the trims of tombstone GC, which runs beside the watches.
     pub appends: u64,
     /// The rounds of each watch.
     pub rounds: Vec<u64>,
