@@ -3,6 +3,7 @@
 //! answers such a request late.
 //!
 //! Invariant: a write in doubt is repeated under its request ID, and only while its client is connected.
+//! The exceptions are a blocking pop whose job may need a requeue, and a job that Sidekiq stores again.
 
 use super::Store;
 use super::delivery::StoreDelivery;
