@@ -45,7 +45,7 @@ impl Shard {
     ) {
         self.append_encoded(key, StateSummary::of(key, state), encoded, stored, out);
         if let Some(from_ms) = self.trim_from_ms(state) {
-            self.contexts.candidates.update(key, Some(from_ms), false);
+            self.index_long_context(key, state, from_ms);
         }
     }
 

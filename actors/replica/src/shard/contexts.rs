@@ -28,7 +28,7 @@ const TRIM_LIFETIME_US_MIN: u64 = 3_600_000_000;
 pub(crate) struct LongContexts {
     /// Whether every member understands `ReplicaRequest::TrimContext`.
     pub may_trim: bool,
-    /// The keys to trim, each with the time from which it has had too many stale authors.
+    /// The keys to trim. See [`Shard::index_long_context`] for their times.
     pub candidates: TombstoneIndex,
     /// The entries that the latest trim of each key has removed.
     trims: BTreeMap<Bytes, Context>,
@@ -88,6 +88,17 @@ impl Shard {
     pub fn trim_from_ms(&self, state: &KeyState) -> Option<u64> {
         let is_possible = self.is_long_context(state.context().len()) && self.contexts.may_trim;
         is_possible.then(|| state.stale_from_ms(self.config.limits.stale_authors_max)).flatten()
+    }
+
+    /// Indexes a key that needs a trim from `from_ms`. That time may be long past, so that the key would be
+    /// overdue on all replicas at once. All but its first replica therefore count from its latest write.
+    #[cold]
+    pub fn index_long_context(&mut self, key: &StoreKey, state: &KeyState, from_ms: u64) {
+        let first_replica = key.parts().and_then(|(partition, keyspace, _)| {
+            self.assignment.as_ref()?.replicas(keyspace, partition).first().copied()
+        });
+        let due_ms = if first_replica == Some(self.node()) { from_ms } else { state.newest().ms() };
+        self.contexts.candidates.update(key, Some(due_ms), false);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::*;
 use anser_proto::Version;
+use anser_proto::quorum::sync::SyncReply;
 
 const TODAY_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -12,13 +13,15 @@ struct ReplicaSet {
     peers: KeyState,
     writes: u64,
     starts: u64,
+    /// The number of keys that the shard has reported as purged.
+    purged: u64,
 }
 
 impl ReplicaSet {
     fn new() -> ReplicaSet {
         let mut bench = Bench::new();
         bench.now.wall_ms = TODAY_MS;
-        ReplicaSet { bench, peers: KeyState::default(), writes: 0, starts: 1 }
+        ReplicaSet { bench, peers: KeyState::default(), writes: 0, starts: 1, purged: 0 }
     }
 
     fn restart_all(&mut self) {
@@ -58,7 +61,9 @@ impl ReplicaSet {
         self.bench.sent.push(self.bench.sync_request(Role::Syncer, request));
         let mut trims = 0;
         while let Some(message) = self.bench.sent.pop() {
-            if message.to.node == member(1).node {
+            if let Body::Synced(SyncReply::TombstonesPurged { keys }) = message.body {
+                self.purged += keys;
+            } else if message.to.node == member(1).node {
                 self.bench.step(Event::Message(message));
                 self.bench.sync();
             } else if up.iter().any(|node| member(*node).node == message.to.node) {
@@ -149,6 +154,7 @@ fn context_is_trimmed_only_once_every_replica_has_its_state() {
     assert_eq!(replicas.collect(HOUR_MS, &[2, 3]), 2);
     assert_eq!(replicas.stored().context().len(), 1);
     assert_eq!(replicas.stored(), replicas.peers);
+    assert_eq!(replicas.purged, 0, "a trim does not make the next run start at once");
     assert_eq!(replicas.bench.replica.shard.contexts.candidates.len(), 0);
     assert_eq!(replicas.collect(HOUR_MS, &[2, 3]), 0);
 }
@@ -157,10 +163,19 @@ fn context_is_trimmed_only_once_every_replica_has_its_state() {
 fn recent_authors_cause_no_trim_and_count_as_no_tombstone() {
     let mut replicas = ReplicaSet::with_long_context(Version::NEWEST);
     replicas.bench.now.wall_ms -= 4;
-    let shard = &replicas.bench.replica.shard;
-    assert_eq!(shard.contexts.candidates.earliest_dead_ms(), Some(TODAY_MS + 9));
-    assert_eq!(shard.tombstones.len(), 0);
+    assert_eq!(replicas.bench.replica.shard.tombstones.len(), 0);
     assert_eq!(replicas.collect(0, &[2, 3]), 0);
+}
+
+#[test]
+fn only_the_first_replica_counts_the_age_of_a_long_context_from_its_stale_authors() {
+    let long = ReplicaSet::with_long_context(Version::NEWEST).peers;
+    for (is_first, due_ms) in [(true, TODAY_MS + 9), (false, TODAY_MS + 12)] {
+        let mut bench = ReplicaSet::new().bench;
+        bench.step(Event::Fact(Fact::ClusterProtocol(Version::NEWEST)));
+        bench.store(&super::expiry::key_with_rank(&bench, is_first), &long);
+        assert_eq!(bench.replica.shard.contexts.candidates.earliest_dead_ms(), Some(due_ms));
+    }
 }
 
 #[test]

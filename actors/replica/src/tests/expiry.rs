@@ -114,7 +114,7 @@ fn transfer_sends_stubs() {
 }
 
 /// A key of which node 1 is the first replica, or is not.
-fn key_with_rank(bench: &Bench, is_first: bool) -> String {
+pub(super) fn key_with_rank(bench: &Bench, is_first: bool) -> String {
     let ring = bench.replica.shard.assignment.as_ref().unwrap();
     let first = |name: &str| ring.replicas(KEYSPACE, bench.place(&key(name)).partition)[0];
     (0..100)

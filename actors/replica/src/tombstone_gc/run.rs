@@ -172,7 +172,9 @@ impl ShardGcRun {
             return Some((active.key.clone(), state.clone()));
         }
         if missing.is_empty() {
-            self.completed_keys += 1;
+            // After an erasure the next run starts at once. Each write can make its key due for a trim again,
+            // so such runs would never end.
+            self.completed_keys += u64::from(!is_erasing || active.key.target == GcTarget::Key);
             if !is_erasing && let Ok(state) = KeyState::decode(state) {
                 self.replicated.push_back((active.key.clone(), state.without_values().encode()));
             }

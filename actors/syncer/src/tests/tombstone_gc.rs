@@ -81,7 +81,12 @@ fn dead_from(ms: u64) -> Option<Event> {
 
 /// Lets the runs that are due at `ms` proceed, of which the first `fruitful` find tombstones. Returns the
 /// floor of each run, in milliseconds.
-fn run(syncer: &mut Syncer, ms: u64, mut fruitful: u64) -> Vec<u64> {
+fn run(syncer: &mut Syncer, ms: u64, fruitful: u64) -> Vec<u64> {
+    run_and_remove(syncer, ms, fruitful, 1)
+}
+
+/// Like [`run`], where each fruitful run removes `removed` keys.
+fn run_and_remove(syncer: &mut Syncer, ms: u64, mut fruitful: u64, removed: u64) -> Vec<u64> {
     let mut requests = step(syncer, ms, None);
     let mut floors = Vec::new();
     let mut ms = ms;
@@ -96,7 +101,7 @@ fn run(syncer: &mut Syncer, ms: u64, mut fruitful: u64) -> Vec<u64> {
                 fruitful = fruitful.saturating_sub(1);
                 SyncReply::TombstonesReplicated { keys, gc_generation: GcGeneration(0) }
             }
-            Body::Sync(SyncRequest::PurgeTombstones { .. }) => SyncReply::TombstonesPurged { keys: 1 },
+            Body::Sync(SyncRequest::PurgeTombstones { .. }) => SyncReply::TombstonesPurged { keys: removed },
             ref other => panic!("{other:?}"),
         };
         ms += 1;
@@ -119,4 +124,13 @@ fn consecutive_runs_keep_their_floor_so_that_steady_deletes_let_them_end() {
     step(&mut syncer, 0, dead_from(500));
     assert_eq!(run(&mut syncer, 1_000, 2), [1_000; 3]);
     assert_eq!(run(&mut syncer, 3_000, 0), [3_000]);
+}
+
+#[test]
+fn run_that_removes_nothing_waits_so_that_a_rival_run_can_finish() {
+    let mut syncer = syncer(1);
+    step(&mut syncer, 0, dead_from(500));
+    assert_eq!(run_and_remove(&mut syncer, 1_000, 5, 0), [1_000]);
+    assert_eq!(run(&mut syncer, 1_500, 0), []);
+    assert_eq!(run(&mut syncer, 3_000, 1), [3_000; 2]);
 }

@@ -91,6 +91,8 @@ struct CollectorRun {
     awaited: BTreeSet<Target>,
     /// The number of tombstones that all replicas store.
     replicated: u64,
+    /// The number of those that all replicas have removed, without trimmed contexts.
+    removed: u64,
     deadline: Tick,
 }
 
@@ -147,7 +149,10 @@ impl CollectorRun {
                 self.highest = self.highest.max(gc_generation);
                 true
             }
-            (Stage::Remove, Target::Shard(_), SyncReply::TombstonesPurged { .. }) => true,
+            (Stage::Remove, Target::Shard(_), &SyncReply::TombstonesPurged { keys }) => {
+                self.removed += keys;
+                true
+            }
             (_, _, _) => false,
         }
     }
@@ -212,6 +217,7 @@ impl Collector {
             instances: BTreeMap::new(),
             awaited: BTreeSet::new(),
             replicated: 0,
+            removed: 0,
             deadline: cx.now,
         });
         // Only a reply ends a stage, so a stage without targets would time out.
@@ -254,6 +260,9 @@ impl Collector {
             Stage::Replicate if run.replicated == 0 => self.skip_run(cx),
             Stage::Replicate => return run.enter(cx, Stage::Raise, members),
             Stage::Raise => return run.enter(cx, Stage::Remove, shards),
+            // The replicas refuse a run whose generation another run has exceeded. If it started again at
+            // once, it would exceed that run's generation in turn, and neither would ever remove a key.
+            Stage::Remove if run.removed == 0 => self.skip_run(cx),
             // There may be more tombstones, so the next run starts immediately. It keeps the floor: under
             // steady deletes, a newer one would find a few more each time, and the runs would never pause.
             Stage::Remove => {
@@ -286,7 +295,7 @@ impl Collector {
         self.end_run(cx);
     }
 
-    /// Ends or skips a run that has nothing to remove.
+    /// Ends or skips a run that removes nothing.
     pub fn skip_run(&mut self, cx: &Context) {
         self.pause.end();
         self.end_run(cx);
