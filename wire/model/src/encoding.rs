@@ -111,7 +111,7 @@ impl<'a> ByteReader<'a> {
 
     /// Reads the canonical count of items that take at least `bytes_min` bytes each. Rejects a count that the
     /// rest of the input cannot hold, so the caller may allocate for it.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn count(&mut self, bytes_min: usize) -> Option<usize> {
         let count = usize::try_from(self.canonical_varint()?).ok()?;
         (count <= self.0.len() / bytes_min.max(1)).then_some(count)
@@ -139,8 +139,17 @@ fn split_septets(value: u64) -> u64 {
 }
 
 /// Appends a varint in its shortest form.
+#[inline(always)]
+pub fn put_varint(out: &mut Vec<u8>, value: u64) {
+    // Most varints have one byte.
+    match u8::try_from(value) {
+        Ok(byte @ ..0x80) => out.push(byte),
+        _ => put_long_varint(out, value),
+    }
+}
+
 #[inline]
-pub fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+fn put_long_varint(out: &mut Vec<u8>, mut value: u64) {
     if value >> 56 != 0 {
         out.extend_from_slice(&(split_septets(value) | CONTINUATION_BITS).to_le_bytes());
         value >>= 56;

@@ -90,7 +90,9 @@ impl KeyspaceCache {
     }
 
     pub(super) fn record(&self) -> Result<&Record, StoreError> {
-        self.record.as_deref().ok_or(StoreError::NotReady)
+        // Not `ok_or`, whose unused error every request would have to drop.
+        let Some(record) = &self.record else { return Err(StoreError::NotReady) };
+        Ok(record)
     }
 
     pub(super) fn shared_record(&self) -> Option<Arc<Record>> {
