@@ -3,7 +3,7 @@
 //! Invariant (I-425): a command outwaits an outage only within a raised `max_wait`, if it follows a
 //! [removal](super::session::removals), or if its client is a [worker](super::session::workers). It is
 //! repeated only after a failure without effect, and only while its client is connected or if it stores
-//! a job of Sidekiq again.
+//! a job of Sidekiq or Huey again.
 
 use super::session::Session;
 use super::session::removals::Sequel;

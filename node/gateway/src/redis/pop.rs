@@ -42,6 +42,9 @@ pub(super) struct AttemptTiming<'a> {
 pub(crate) async fn run(session: &Session, pop: &Pop, arrival: Instant) -> Result<Frame, StoreError> {
     session.check(&pop.command)?;
     let may_requeue = pop.blocking != Blocking::No && session.is_linearizable();
+    if may_requeue {
+        session.record_popping_host();
+    }
     let requeuing = may_requeue.then(|| RequeuingPop::new(session, &pop.command, arrival));
     let attempt = async |key: &Key, timing: AttemptTiming<'_>| {
         let reply = match &requeuing {

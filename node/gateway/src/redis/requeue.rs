@@ -1,4 +1,4 @@
-//! Requeues the elements that a blocking pop has removed for a client that has given up.
+//! Requeues the jobs that a blocking pop or a scheduler's script has removed for a client that has given up.
 //!
 //! A worker that times out in an outage closes its connection, although its pop may have taken a job. The
 //! gateway still learns the pop's result, and pushes the job to the end from which it came.
@@ -6,15 +6,19 @@
 //! Invariant (I-616): an element is either sent to the client or requeued, and never both. The connection
 //! lives until then, so later writes through this node [wait for the push](crate::store::Abandonment).
 //!
-//! Deliberately absent: any other removal. Only a blocking pop shows that its key is a queue, to which a late
-//! push does no harm.
+//! Deliberately absent: any other removal. Only these show that their key is a queue, to which a late push
+//! does no harm.
 
+use super::session::libraries::is_scheduled_job;
 use super::session::{Session, unexpected_reply};
 use crate::cause::Cause;
 use crate::store::{Persistence, StoreError};
 use anser_model::state::register::ASKING_MS_MAX;
-use anser_model::types::operation::{Command, Comparison, ListCommand, Presence, Reply, SortedSetCommand};
+use anser_model::types::operation::{
+    Command, Comparison, ListCommand, Presence, Reply, Score, SortedSetCommand,
+};
 use anser_model::{Key, backoff};
+use anser_resp::Frame;
 use bytes::Bytes;
 use std::pin::pin;
 use std::time::Duration;
@@ -66,7 +70,7 @@ impl<'a> RequeuingPop<'a> {
         let has_given_up = prompt_result.is_none() || self.has_client_given_up().await;
         if has_given_up {
             // This key may stay unavailable for long, which must not stop the writers of other keys.
-            session.drop_writes_except([key]);
+            session.drop_writes_except_to(key);
         }
         let mut replies = match prompt_result {
             Some(result) => result?,
@@ -76,11 +80,7 @@ impl<'a> RequeuingPop<'a> {
         if !has_given_up {
             return Ok(reply);
         }
-        for push in inverse(self.command, reply) {
-            // Boxed, so that it does not enlarge the future of every pop.
-            report(session, Box::pin(requeue(session, key, push)).await);
-        }
-        Err(StoreError::Unknown("its connection ended first".to_owned()))
+        Err(undo(session, key, inverse(self.command, reply)).await)
     }
 
     async fn client_gives_up(&self) {
@@ -101,6 +101,43 @@ impl<'a> RequeuingPop<'a> {
     }
 }
 
+/// Takes the `reply` of a script that has removed members from `schedule`. If those are the jobs of a known
+/// scheduler that has given up, it requeues them and fails. Such a client never closes only its sending side.
+///
+/// The jobs return with the score `due_by`, since the reply lacks their own.
+pub(super) async fn requeue_unless_awaited(
+    session: &Session,
+    schedule: &Key,
+    due_by: Score,
+    reply: &Frame,
+) -> Result<(), StoreError> {
+    // After a stall of the process, the connection learns only later that its client has left.
+    session.store().outwait_stall().await;
+    if !session.parted.is_cancelled() {
+        return Ok(());
+    }
+    let job = |frame: &Frame| match frame {
+        Frame::Bulk(member) if is_scheduled_job(schedule, member) => Some((member.clone(), due_by)),
+        _ => None,
+    };
+    let jobs = match reply {
+        Frame::Array(frames) => frames.iter().map(job).collect(),
+        frame => job(frame).map(|job| vec![job]),
+    };
+    let Some(jobs) = jobs else { return Ok(()) };
+    session.drop_writes_except_to(schedule);
+    Err(undo(session, schedule, additions(jobs)).await)
+}
+
+/// Requeues the removed elements, and returns the error for their removal.
+async fn undo(session: &Session, key: &Key, pushes: Vec<Command>) -> StoreError {
+    for push in pushes {
+        // Boxed, so that it does not enlarge the future of every pop.
+        report(session, Box::pin(requeue(session, key, push)).await);
+    }
+    StoreError::Unknown("its connection ended first".to_owned())
+}
+
 /// The commands that undo a pop. There are none if it has removed nothing.
 fn inverse(pop: &Command, reply: Reply) -> Vec<Command> {
     match (pop, reply) {
@@ -109,20 +146,23 @@ fn inverse(pop: &Command, reply: Reply) -> Vec<Command> {
             let push = |items| Command::List(ListCommand::Push { end: *from, items, needs_key: false });
             split(items, Bytes::len).into_iter().map(push).collect()
         }
-        (Command::SortedSet(_), Reply::Scored(members)) => {
-            let add = |members| {
-                Command::SortedSet(SortedSetCommand::Add {
-                    members,
-                    // A member that has been added again keeps its new score.
-                    presence: Presence::Absent,
-                    comparison: Comparison::Any,
-                    counts_changed: false,
-                })
-            };
-            split(members, |(member, _)| member.len()).into_iter().map(add).collect()
-        }
+        (Command::SortedSet(_), Reply::Scored(members)) => additions(members),
         _ => Vec::new(),
     }
+}
+
+/// The commands that return members to their sorted set.
+fn additions(members: Vec<(Bytes, Score)>) -> Vec<Command> {
+    let add = |members| {
+        Command::SortedSet(SortedSetCommand::Add {
+            members,
+            // A member that has been added again keeps its new score.
+            presence: Presence::Absent,
+            comparison: Comparison::Any,
+            counts_changed: false,
+        })
+    };
+    split(members, |(member, _)| member.len()).into_iter().map(add).collect()
 }
 
 /// Splits elements into parts of at most [`PART_BYTES_MAX`]. A larger element is a part of its own.
@@ -173,8 +213,8 @@ async fn requeue(session: &Session, key: &Key, push: Command) -> Result<(), Stor
 }
 
 fn report(session: &Session, result: Result<(), StoreError>) {
-    const REQUEUED: &str = "requeued a job, since its client gave up a blocking pop";
-    const DROPPED: &str = "could not requeue a job whose client gave up a blocking pop";
+    const REQUEUED: &str = "requeued a job, since its client gave up the command that took it";
+    const DROPPED: &str = "could not requeue a job whose client gave up the command that took it";
     let message = if result.is_ok() { REQUEUED } else { DROPPED };
     let Some(suppressed) = session.service.warnings.admit(message) else { return };
     let address = session.client.address;

@@ -6,10 +6,11 @@
 mod abandonment;
 pub(crate) mod clients;
 mod commands;
+mod due_tasks;
 pub(crate) mod events;
 mod info;
 mod key_locks;
-mod libraries;
+pub(crate) mod libraries;
 mod limits;
 pub(crate) mod peer_requests;
 pub(crate) mod protected_keys;
@@ -39,6 +40,7 @@ use anser_quic::LogLimiter;
 use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use clients::{ClientInfo, Clients};
+use due_tasks::DueTasks;
 use key_locks::KeyLocks;
 use pubsub::PubSub;
 use removals::SessionRemovals;
@@ -65,6 +67,7 @@ pub(crate) struct SharedService {
     sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
+    due_tasks: Arc<DueTasks>,
     refusals: Arc<Refusals>,
     fallbacks: Arc<FallbackLog>,
     warnings: Arc<LogLimiter<&'static str>>,
@@ -83,6 +86,7 @@ impl SharedService {
             sentinel: Arc::default(),
             key_counts: Arc::default(),
             workers: Arc::default(),
+            due_tasks: Arc::default(),
             refusals: Arc::default(),
             fallbacks: Arc::default(),
             warnings: Arc::default(),
@@ -104,6 +108,7 @@ impl SharedService {
             sentinel: self.sentinel,
             key_counts: self.key_counts,
             workers: self.workers,
+            due_tasks: self.due_tasks,
             refusals: self.refusals,
             fallbacks: self.fallbacks,
             warnings: self.warnings,
@@ -125,6 +130,7 @@ pub(crate) struct RedisService {
     pub(crate) sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
+    due_tasks: Arc<DueTasks>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) fallbacks: Arc<FallbackLog>,
     /// Keyed by the message.
@@ -285,7 +291,8 @@ impl Session {
     }
 
     pub(crate) fn caller(&self) -> Result<Caller, StoreError> {
-        self.caller.borrow().clone().ok_or(StoreError::LoginExpired)
+        let Some(caller) = &*self.caller.borrow() else { return Err(StoreError::LoginExpired) };
+        Ok(caller.clone())
     }
 
     pub(crate) fn protocol(&self) -> Protocol {

@@ -11,6 +11,7 @@
 //! | `block` | the items of the queued commands, and the reply of `EXEC` |
 //! | `choice`, `executor` | the way in which a block commits, and the attempts that follow it |
 //! | `patience` | the waits of a block's transaction for contention and outages |
+//! | `burial` | the block with which Sidekiq stores a dead job |
 //! | `per_key`, `pace` | the division of a block by key, its phases, and the keys that run at once |
 //! | `write_order` | the keys that a block without a transaction writes last |
 //! | `call`, `listing` | scripts, their cache, and the scans for their `KEYS` and `SCAN` |
@@ -19,13 +20,13 @@
 //! | `commit` | the commit of one plan, as a `request`, a `combined` call or a `revision` |
 
 mod block;
+mod burial;
 mod call;
 mod choice;
 mod combined;
 mod commit;
 mod executor;
 mod failure;
-mod job_record;
 mod lending;
 mod listing;
 mod pace;
@@ -47,6 +48,7 @@ pub(super) use sketches::run_sketch_merge;
 use crate::cause::Cause;
 use crate::config::Multi;
 use crate::redis::retry_codes::Neighbours;
+use crate::redis::session::libraries::records_celery_job;
 use crate::redis::session::pubsub::Audience;
 use crate::redis::session::{Session, WatchState, Watched, unexpected_reply};
 use crate::store::StoreError;
@@ -58,6 +60,7 @@ use anser_resp::{
     Action, ConnectionAction, ErrorClass, Frame, KeyspaceAction, ScriptAction, TransactionAction,
 };
 use block::{DISCARDED, QueuedBlock, aborted, discarded};
+use burial::Burial;
 use foldhash::HashMap;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
@@ -346,7 +349,13 @@ impl MultiBlock {
             Ok(requires_transaction) => requires_transaction,
             Err(why) => return aborted(&why),
         };
-        let _record = job_record::records_job(&self.actions).then(|| session.begin_job_record());
+        if watched.is_empty()
+            && session.is_linearizable()
+            && let Some(burial) = Burial::of(&self.actions)
+        {
+            return Box::pin(burial.run(session, arrival)).await.unwrap_or_else(executor::failed);
+        }
+        let _record = records_celery_job(&self.actions).then(|| session.begin_job_record());
         if session.store().may_have_abandoned_writes()
             && let Err(error) = Box::pin(patience::outwait_abandoned(session, arrival)).await
         {

@@ -5,7 +5,7 @@
 
 use super::RedisConnection;
 use crate::metrics::CloseReason;
-use crate::store::{StoreError, WriteKind, WriteTarget};
+use crate::store::{StoreError, WriteKind, WriteSet, WriteTarget};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -47,7 +47,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         } else if self.session.removals.has_outlasted_client.get() {
             // That write may wait for long, which must not stop the writers of the connection's other keys.
             self.closing.get_or_insert(CloseReason::Client);
-            self.session.drop_writes_except(self.pipeline.written_keys());
+            self.session.drop_writes_except(&self.started_writes());
         }
     }
 
@@ -74,14 +74,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         }
     }
 
-    #[cold]
-    fn abandon_writes(&self) {
+    /// The writes of the running barrier, and of the commands in the pipeline.
+    fn started_writes(&self) -> WriteSet {
         let mut writes = self.session.barrier_writes.borrow().clone();
         if let Ok(keyspace) = self.session.keyspace() {
             for key in self.pipeline.written_keys() {
                 writes.add(WriteTarget::Key(keyspace.id, key.clone()), WriteKind::Other);
             }
         }
+        writes
+    }
+
+    #[cold]
+    fn abandon_writes(&self) {
+        let mut writes = self.started_writes();
         if self.closing.is_none() {
             self.dispatcher.collect_writes(self.socket.copy_input(SEARCHED_BYTES_MAX), &mut writes);
         }

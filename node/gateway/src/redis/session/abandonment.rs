@@ -118,11 +118,17 @@ impl Session {
         }
     }
 
+    /// Like [`Session::drop_writes_except`], for one key.
+    pub(crate) fn drop_writes_except_to(&self, key: &Key) {
+        let remaining = self.keyspace().map(|keyspace| WriteSet::of_keys(keyspace.id, [key]));
+        self.drop_writes_except(&remaining.unwrap_or_default());
+    }
+
     /// Drops the commands that have not started, and records that the others will write only these keys.
-    pub(crate) fn drop_writes_except<'a>(&self, keys: impl IntoIterator<Item = &'a Key>) {
+    pub(crate) fn drop_writes_except(&self, remaining: &WriteSet) {
         self.has_quit.set(true);
-        if let (Ok(keyspace), Some(abandonment)) = (self.keyspace(), &*self.abandonment.borrow()) {
-            abandonment.finish_all_except(&WriteSet::of_keys(keyspace.id, keys));
+        if let Some(abandonment) = &*self.abandonment.borrow() {
+            abandonment.finish_all_except(remaining);
         }
     }
 

@@ -1,19 +1,32 @@
 //! Recognizes the keys and writes of job queues that drop a job, or exit, if a write fails.
 //!
 //! They use a pool of connections, so the connection does not show that a write belongs to a popped job.
-//! The module `transaction::job_record` recognizes the block of Celery.
+//! Behind a load balancer, the write may even reach another node than the pop.
 
 use anser_model::Key;
-use anser_model::types::operation::{Command, End, ListCommand, SortedSetCommand};
+use anser_model::types::operation::{Command, End, KeyCommand, ListCommand, MapCommand, SortedSetCommand};
+use anser_resp::Action;
 
 /// The starts of all keys of RQ, and of Huey.
 const RQ_PREFIX: &[u8] = b"rq:";
 const HUEY_PREFIX: &[u8] = b"huey.";
-/// Sidekiq's set of failed jobs, and the start of its queues. A namespace may precede both.
+/// The starts of Huey's queues, and of its sets of delayed tasks.
+const HUEY_QUEUE: &[u8] = b"huey.redis.";
+const HUEY_SCHEDULE: &[u8] = b"huey.schedule.";
+/// The lengths of the groups of hexadecimal digits in a UUID, and its length with their hyphens.
+const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
+const UUID_BYTES: usize = 36;
+/// The ID of Huey's task is within this many bytes from its start.
+const HUEY_HEADER_BYTES_MAX: usize = 256;
+/// Sidekiq's sets of delayed, failed and dead jobs, and the start of its queues. Each may have a namespace.
+const SIDEKIQ_SCHEDULE: &[u8] = b"schedule";
 const SIDEKIQ_RETRIES: &[u8] = b"retry";
+const SIDEKIQ_DEAD: &[u8] = b"dead";
 const SIDEKIQ_QUEUE: &[u8] = b"queue:";
 /// A property of each job of Sidekiq. It stands behind the job's arguments.
 const SIDEKIQ_JOB_PROPERTY: &[u8] = br#""jid":""#;
+/// A property of each message of Celery. It stands behind the message's body.
+const CELERY_MESSAGE_PROPERTY: &[u8] = br#""delivery_tag""#;
 
 /// Whether a key belongs to RQ.
 pub(super) fn is_rq_key(key: &Key) -> bool {
@@ -25,11 +38,72 @@ pub(super) fn is_worker_key(key: &Key) -> bool {
     is_rq_key(key) || key.as_bytes().starts_with(HUEY_PREFIX)
 }
 
+/// The ID of a task of Huey: the first UUID in it. A compressed task shows none.
+pub(super) fn huey_task_id(task: &[u8]) -> Option<u128> {
+    task.windows(UUID_BYTES).take(HUEY_HEADER_BYTES_MAX).find_map(|text| {
+        let groups = || text.split(|byte| *byte == b'-');
+        if text.get(UUID_GROUPS[0]) != Some(&b'-') || !groups().map(<[u8]>::len).eq(UUID_GROUPS) {
+            return None;
+        }
+        groups()
+            .flatten()
+            .try_fold(0, |id, digit| Some(id << 4 | u128::from(char::from(*digit).to_digit(16)?)))
+    })
+}
+
+/// The ID of the task that a command adds to a queue of Huey. With priorities, that queue is a sorted set.
+pub(super) fn queued_huey_task(key: &Key, command: &Command) -> Option<u128> {
+    if !key.as_bytes().starts_with(HUEY_QUEUE) {
+        return None;
+    }
+    match command {
+        Command::List(ListCommand::Push { items, .. }) if items.len() == 1 => huey_task_id(items.first()?),
+        Command::SortedSet(SortedSetCommand::Add { members, .. }) if members.len() == 1 => {
+            huey_task_id(&members.first()?.0)
+        }
+        _ => None,
+    }
+}
+
+/// Whether a key holds the delayed tasks of Huey.
+pub(crate) fn is_huey_schedule(key: &Key) -> bool {
+    key.as_bytes().starts_with(HUEY_SCHEDULE)
+}
+
+/// Whether a key may be a sorted set from which Sidekiq or Huey takes its due jobs.
+pub(crate) fn may_be_schedule(key: &Key) -> bool {
+    let name = key.as_bytes();
+    is_huey_schedule(key) || name.ends_with(SIDEKIQ_SCHEDULE) || name.ends_with(SIDEKIQ_RETRIES)
+}
+
+/// Whether a member of such a key is a job. Other programs may use the same names as Sidekiq.
+pub(crate) fn is_scheduled_job(key: &Key, member: &[u8]) -> bool {
+    is_huey_schedule(key) || contains(member, SIDEKIQ_JOB_PROPERTY)
+}
+
 /// Whether Sidekiq stores a failed job for its retry.
 pub(super) fn retries_sidekiq_job(key: &Key, command: &Command) -> bool {
+    adds_sidekiq_job(command) && key.as_bytes().ends_with(SIDEKIQ_RETRIES)
+}
+
+/// Whether the commands of a block on one key add a job to Sidekiq's dead set, and then trim that set.
+pub(crate) fn buries_sidekiq_job<'a>(key: &Key, commands: impl IntoIterator<Item = &'a Command>) -> bool {
+    let is_guard = |command: &&Command| matches!(command, Command::Key(KeyCommand::AllOrNothing { .. }));
+    let mut commands = commands.into_iter().skip_while(is_guard);
+    key.as_bytes().ends_with(SIDEKIQ_DEAD)
+        && commands.next().is_some_and(adds_sidekiq_job)
+        && commands.all(|command| matches!(command, Command::SortedSet(SortedSetCommand::RemoveRange(_))))
+}
+
+/// Whether a request counts Sidekiq's dead set, as Sidekiq does before it buries a job.
+pub(super) fn counts_sidekiq_dead_set(key: &Key, commands: &[Command]) -> bool {
+    matches!(commands, [Command::SortedSet(SortedSetCommand::Length)])
+        && key.as_bytes().ends_with(SIDEKIQ_DEAD)
+}
+
+fn adds_sidekiq_job(command: &Command) -> bool {
     let Command::SortedSet(SortedSetCommand::Add { members, .. }) = command else { return false };
-    key.as_bytes().ends_with(SIDEKIQ_RETRIES)
-        && matches!(&members[..], [(job, _)] if contains(job, SIDEKIQ_JOB_PROPERTY))
+    matches!(&members[..], [(job, _)] if contains(job, SIDEKIQ_JOB_PROPERTY))
 }
 
 /// The end of a queue to which a command pushes jobs of Sidekiq. Its producers and its poller push to the
@@ -39,6 +113,23 @@ pub(super) fn pushed_sidekiq_end(key: &Key, command: &Command) -> Option<End> {
     let is_of_sidekiq = contains(key.as_bytes(), SIDEKIQ_QUEUE)
         && items.iter().all(|job| contains(job, SIDEKIQ_JOB_PROPERTY));
     is_of_sidekiq.then_some(*end)
+}
+
+/// Whether the commands of a block are Celery's record of a job that it has popped. It stores the job in a
+/// hash and indexes it in a sorted set, under one name.
+///
+/// The record waits for disk space, and is deliberately not a move. The worker would then take the whole
+/// backlog, and acknowledge tasks that fail because they cannot store their states, retries or successors.
+pub(crate) fn records_celery_job(actions: &[Action]) -> bool {
+    let [
+        Action::Key { command: Command::SortedSet(SortedSetCommand::Add { members, .. }), .. },
+        Action::Key { command: Command::Map(MapCommand::Set(fields)), .. },
+    ] = actions
+    else {
+        return false;
+    };
+    let ([(member, _)], [(field, value)]) = (&members[..], &fields[..]) else { return false };
+    member == field && contains(value, CELERY_MESSAGE_PROPERTY)
 }
 
 fn contains(text: &[u8], part: &[u8]) -> bool {

@@ -7,7 +7,9 @@
 //! take effect twice.
 
 use super::Session;
-use super::libraries::{pushed_sidekiq_end, retries_sidekiq_job};
+use super::libraries::{
+    buries_sidekiq_job, counts_sidekiq_dead_set, pushed_sidekiq_end, retries_sidekiq_job,
+};
 use crate::store::WriteKind;
 use anser_model::Key;
 use anser_model::types::operation::{Command, End, Reply, SortedSetCommand};
@@ -27,6 +29,8 @@ pub(crate) struct SessionRemovals {
     until: Cell<Option<Instant>>,
     /// Whether a script has taken members from a sorted set, and no push has succeeded since.
     pub(crate) holds_due_job: Cell<bool>,
+    /// What its latest script or block has removed.
+    pub(crate) latest: Cell<Removal>,
     /// The number of its writes that outwait an outage after a removal.
     pub(crate) waiting_writes: Cell<usize>,
     /// Whether one of those has [outlasted its client](Session::outlasts_client).
@@ -48,13 +52,13 @@ impl Drop for JobWrite<'_> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequel {
     Nothing,
-    /// It adds elements.
+    /// It adds elements. A read that [precedes a burial](Session::precedes_burial) waits like such a write.
     Addition,
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
     DueJob,
-    /// Sidekiq stores a job that is due, has failed or was interrupted. That is a move too, and no later
-    /// write of the application depends on its order.
+    /// Sidekiq stores a job that is due, has failed, is dead or was interrupted, or Huey queues a due task.
+    /// That is a move too, and no later write of the application depends on its order.
     ReturnedJob,
     /// It may replace data, so its client must be known to wait.
     Block,
@@ -80,12 +84,15 @@ impl Sequel {
 }
 
 /// What a script or a block has removed without storing anything.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Removal {
+    #[default]
     Nothing,
-    Job,
+    /// Only ranges of sorted sets. Those are jobs only for Huey, and otherwise the trims of rate limiters.
+    Range,
     /// Only members of sorted sets.
     DueJob,
+    Job,
 }
 
 impl Removal {
@@ -95,9 +102,12 @@ impl Removal {
             if write.stores_data() {
                 return Removal::Nothing;
             }
-            if takes_job(write) && removal != Removal::Job {
-                removal = if matches!(write, Command::SortedSet(_)) { Removal::DueJob } else { Removal::Job };
-            }
+            removal = removal.max(match write {
+                Command::SortedSet(SortedSetCommand::RemoveRange(_)) => Removal::Range,
+                Command::SortedSet(_) if takes_job(write) => Removal::DueJob,
+                _ if takes_job(write) => Removal::Job,
+                _ => Removal::Nothing,
+            });
         }
         removal
     }
@@ -119,7 +129,8 @@ impl Session {
 
     /// Records the commit of a script or a block.
     pub(crate) fn record_removal(&self, removal: Removal) {
-        if removal != Removal::Nothing {
+        self.removals.latest.set(removal);
+        if matches!(removal, Removal::DueJob | Removal::Job) {
             self.remember_removal();
             self.removals.holds_due_job.set(removal == Removal::DueJob);
         }
@@ -137,18 +148,21 @@ impl Session {
     /// Classifies the commands of a plain request, whose usual latest start is `start_by`.
     pub(crate) fn sequel_of(&self, key: &Key, commands: &[Command], start_by: Instant) -> Sequel {
         let writes = || commands.iter().filter(|command| !command.is_read());
+        if !self.is_linearizable() || writes().next().is_none() {
+            return Sequel::Nothing;
+        }
         // A write that waits has postponed the `start_by` of the others in its pipeline.
         let follows = self.removals.waiting_writes.get() > 0 || self.is_soon_after_removal(start_by);
         let returns_job = |command| match pushed_sidekiq_end(key, command) {
             Some(End::Front) => follows && self.removals.holds_due_job.get(),
             // The producers of some other libraries push there too.
             Some(End::Back) => self.has_host_popped(),
-            None => retries_sidekiq_job(key, command),
+            None => retries_sidekiq_job(key, command) || self.queues_due_task(key, command),
         };
-        if !commands.is_empty() && commands.iter().all(returns_job) && self.is_linearizable() {
+        if commands.iter().all(returns_job) || buries_sidekiq_job(key, commands) {
             return Sequel::ReturnedJob;
         }
-        if !follows || writes().next().is_none() || !self.is_linearizable() {
+        if !follows {
             return Sequel::Nothing;
         }
         let queues = |write: &Command| is_push(write) || WriteKind::of(write) == WriteKind::SetAddition;
@@ -164,6 +178,11 @@ impl Session {
         } else {
             Sequel::Nothing
         }
+    }
+
+    /// Whether Sidekiq may be about to bury a job after this read. It drops the job if the read fails.
+    pub(crate) fn precedes_burial(&self, key: &Key, commands: &[Command]) -> bool {
+        counts_sidekiq_dead_set(key, commands) && self.has_host_popped()
     }
 
     /// Whether a write continues if its client leaves. Sidekiq gives up after 5 s, and drops the job. The

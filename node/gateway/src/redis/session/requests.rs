@@ -193,10 +193,11 @@ impl Session {
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
-        let takes_job = is_write && keyspace.is_linearizable && commands.iter().any(takes_job);
-        let sequel = self.sequel_of(key, commands, start_by);
-        let is_worker_write =
-            is_write && keyspace.is_linearizable && is_worker_key(key) && self.is_on_worker_host();
+        let is_linearizable_write = is_write && keyspace.is_linearizable;
+        let takes_job = is_linearizable_write && commands.iter().any(takes_job);
+        let sequel =
+            if is_linearizable_write { self.sequel_of(key, commands, start_by) } else { Sequel::Nothing };
+        let is_worker_write = is_linearizable_write && is_worker_key(key) && self.is_on_worker_host();
         Ok(AllowedRequest {
             caller,
             keyspace,

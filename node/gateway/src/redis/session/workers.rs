@@ -36,7 +36,7 @@ type WorkerHost = (IpAddr, KeyspaceId);
 #[derive(Default)]
 pub(crate) struct WorkerHosts {
     states: Mutex<HashMap<WorkerHost, HostState>>,
-    /// The hosts from which any library has ever blocked for a job.
+    /// The hosts from which any library has ever sent a blocking pop.
     of_any_library: Mutex<HashSet<WorkerHost>>,
     /// Set until the node first has a quorum. The workers from before its start connect again meanwhile.
     are_unknown: AtomicBool,
@@ -210,7 +210,6 @@ pub(crate) async fn await_first_quorum(service: Rc<RedisService>) {
 impl Session {
     /// Records that the client blocks for a job.
     pub(crate) fn record_blocking_pop(&self, queues: &[Key]) {
-        self.record_popping_host();
         let Some(host) = self.worker_host() else { return };
         let mut blocked = self.worker.blocked.borrow_mut();
         blocked.take_if(|blocked| blocked.host != host);
@@ -219,7 +218,8 @@ impl Session {
         blocked.is_rq = queues.iter().all(is_rq_key);
     }
 
-    fn record_popping_host(&self) {
+    /// Records that the client blocks for a job, of which it will hold the only copy.
+    pub(crate) fn record_popping_host(&self) {
         let Ok(keyspace) = self.keyspace() else { return };
         if self.worker.popped_in.replace(Some(keyspace.id)) != Some(keyspace.id) {
             let mut hosts = lock(&self.service.workers.of_any_library);
@@ -230,7 +230,7 @@ impl Session {
         }
     }
 
-    /// Whether any library on the client's host has blocked for a job in the client's keyspace.
+    /// Whether any library on the client's host has sent a blocking pop in the client's keyspace.
     pub(super) fn has_host_popped(&self) -> bool {
         let Ok(keyspace) = self.keyspace() else { return false };
         lock(&self.service.workers.of_any_library).contains(&(self.client.address.ip(), keyspace.id))

@@ -3,11 +3,13 @@
 use super::failure::Failure;
 use super::lending::Handover;
 use crate::redis::session::Session;
+use crate::redis::session::libraries::may_be_schedule;
 use crate::redis::session::pubsub::HeldMessages;
 use crate::store::StoreError;
 use anser_evaluator::Workspace;
 use anser_model::Key;
 use anser_model::ring::Permission;
+use anser_model::types::operation::Score;
 use anser_resp::{Frame, ScriptAction, ScriptSource};
 use anser_script::{Invocation, Script, ScriptLoadError, Stop};
 use bytes::Bytes;
@@ -46,6 +48,15 @@ impl ScriptCall {
     /// The only key that the script may use outside a transaction across keys.
     pub(super) fn key(&self) -> Option<Key> {
         self.keys().next()
+    }
+
+    /// The key and the time, if the call may be that with which a scheduler takes the jobs due by that time.
+    pub(super) fn schedule(&self) -> Option<(Key, Score)> {
+        let ([_], [time], false) = (&self.names[..], &self.arguments[..], self.is_read_only) else {
+            return None;
+        };
+        let key = self.key().filter(may_be_schedule)?;
+        Some((key, Score::new(str::from_utf8(time).ok()?.parse().ok()?)?))
     }
 
     pub(super) fn is_read_only(&self) -> bool {

@@ -12,16 +12,19 @@ use super::plan::{Item, Plan, Verdict};
 use super::revision::Obstacle;
 use super::{combined, request, revision};
 use crate::redis::outages::OutageWait;
+use crate::redis::requeue::requeue_unless_awaited;
+use crate::redis::session::libraries::is_huey_schedule;
 use crate::redis::session::pubsub::Outgoing;
-use crate::redis::session::removals::Sequel;
+use crate::redis::session::removals::{Removal, Sequel};
 use crate::redis::session::workers::WorkerScope;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::store::{StoreError, WriteKind};
 use anser_evaluator::KeyStep;
 use anser_model::Key;
-use anser_model::types::operation::{Command, Rejection};
+use anser_model::types::operation::{Command, Rejection, Score};
 use anser_resp::{Compound, Frame, ScriptAction};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Commits a plan whose items name only `key`. Without one, they may name any keys.
 pub(super) async fn on_key(plan: &Plan<'_>, key: Option<&Key>) -> Result<Verdict, Failure> {
@@ -107,9 +110,15 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let key = call.key();
     let may_write = !call.is_read_only();
     let _job_write = (may_write && session.is_linearizable()).then(|| session.begin_job_write());
+    let schedule = call.schedule().filter(|_| session.is_linearizable());
     let items = [Item::Script(call)];
-    let attempt =
-        async |start_by| only_reply(on_copies(&Plan::new(session, &items, start_by), key.as_ref()).await);
+    let attempt = async |start_by| {
+        let plan = Plan::new(session, &items, start_by);
+        match &schedule {
+            Some((key, due_by)) => Box::pin(take_due_jobs(plan, key, *due_by)).await,
+            None => only_reply(on_copies(&plan, key.as_ref()).await),
+        }
+    };
     let mut result = attempt(start_by).await;
     if result.is_err() {
         result = Box::pin(session.repeat_after_stall(result, attempt)).await;
@@ -125,6 +134,22 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
         Err(error) => Err(error),
     };
     result.unwrap_or_else(|error| error.frame())
+}
+
+/// Commits the script of a scheduler, whose outcome is needed even if its client gives up.
+async fn take_due_jobs(plan: Plan<'_>, schedule: &Key, due_by: Score) -> Result<Frame, StoreError> {
+    let never = CancellationToken::new();
+    let plan = Plan { give_up: Some(&never), ..plan };
+    let session = plan.session;
+    let reply = only_reply(on_copies(&plan, Some(schedule)).await)?;
+    // The script is a barrier, so the latest removal is its own.
+    if matches!(session.removals.latest.get(), Removal::Range | Removal::DueJob) {
+        requeue_unless_awaited(session, schedule, due_by, &reply).await?;
+        if let (true, Frame::Array(tasks)) = (is_huey_schedule(schedule), &reply) {
+            session.record_due_tasks(tasks);
+        }
+    }
+    Ok(reply)
 }
 
 /// Runs a command on several keys as a transaction of its own.

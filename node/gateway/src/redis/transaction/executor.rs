@@ -284,7 +284,7 @@ fn replies(result: Result<Verdict, Failure>) -> Result<BlockEnding, Frame> {
     }
 }
 
-fn failed(failure: Failure) -> Frame {
+pub(super) fn failed(failure: Failure) -> Frame {
     match failure.is_refusal() {
         true => aborted(&failure.into()),
         false => StoreError::from(failure).frame(),

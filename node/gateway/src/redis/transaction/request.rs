@@ -63,7 +63,8 @@ async fn send_guarded(
     let has_client = || !plan.give_up().is_cancelled();
     let persistence = Persistence {
         abandoned: plan.give_up,
-        has_client: Some(&has_client),
+        // Otherwise the session decides, since the burial of a job outlasts its client.
+        has_client: plan.give_up.is_some().then_some(&has_client),
         keep_reply: if keeps_reply { KeepReply::IfNeeded } else { KeepReply::Never },
         is_patient: plan.give_up.is_some() && !keeps_reply,
         ..Persistence::after(start_by)

@@ -1,4 +1,4 @@
-//! Lets a move, the [record of a job](super::job_record) or a block of RQ wait for room on nearly full disks.
+//! Lets a move, Celery's record of a job or a block of RQ wait for room on nearly full disks.
 //!
 //! Invariant (I-422): a waiting move holds no lock, and has no effect. It gets no error for lack of space
 //! while its client waits, since workers exit on one.

@@ -51,6 +51,9 @@ impl CommandGroup {
                 let start_by = session.waits.start_by(write.arrival);
                 let wait = OutageWait::new(session, WorkerScope::of(&self.key, &self.commands));
                 result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
+            } else if session.precedes_burial(&self.key, &self.commands) {
+                let wait = OutageWait::new(session, WorkerScope::Nothing);
+                result = Box::pin(wait.repeat(Sequel::Addition, Instant::now(), result, attempt)).await;
             } else {
                 result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
             }

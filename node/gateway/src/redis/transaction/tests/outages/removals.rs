@@ -2,7 +2,7 @@
 //!
 //! I-425: a Redis command outwaits an outage only within a raised `max_wait`, if its client has just removed
 //! data, or if that is a worker. It runs once, and is repeated only while its client is connected, or
-//! if it stores a job of Sidekiq again. Also checked by `workers.rs`.
+//! if it stores a job of Sidekiq or Huey again. Also checked by `workers.rs`.
 
 use super::super::threads::{Fault, run_with_faults};
 use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, run_with, send};
@@ -138,6 +138,110 @@ fn job_that_sidekiq_returns_outwaits_an_outage_of_any_length_even_if_its_client_
             });
         }
     }
+}
+
+/// The block with which Sidekiq adds a job to its dead set.
+fn burial() -> String {
+    let addition = with_sidekiq_job("ZADD dead 5");
+    format!("MULTI\r\n{addition}ZREMRANGEBYSCORE dead -inf 1\r\nZREMRANGEBYRANK dead 0 -10000\r\nEXEC\r\n")
+}
+
+#[test]
+fn dead_job_of_sidekiq_outwaits_an_outage_even_if_its_client_leaves() {
+    for onset in ONSETS {
+        run(async |worker, other, outage| {
+            outage.begin(onset, 400);
+            send(worker, &burial()).await;
+            sleep(Duration::from_secs(5)).await;
+            worker.stream.shutdown().await.unwrap();
+            assert!(remaining_output(worker).await.ends_with("*3\r\n:1\r\n:0\r\n:0\r\n"));
+            assert_eq!(other.run("ZCARD dead").await, Frame::Integer(1));
+        });
+    }
+}
+
+#[test]
+fn dead_job_of_sidekiq_outwaits_an_earlier_one_whose_client_has_left() {
+    let recovers_at = std::cell::OnceCell::new();
+    let fault = move |_: &ExecuteRequest| {
+        let is_down = Instant::now() < *recovers_at.get_or_init(|| Instant::now() + Duration::from_secs(100));
+        is_down.then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+    };
+    run_with_faults(fault, async |[mut first, mut second, mut other, ..], _| {
+        for (worker, id) in [(&mut first, "first"), (&mut second, "second")] {
+            send(worker, &burial().replace("b4a577ed", id)).await;
+            sleep(Duration::from_secs(5)).await;
+            worker.stream.shutdown().await.unwrap();
+            sleep(Duration::from_secs(5)).await;
+        }
+        sleep(Duration::from_secs(100)).await;
+        assert_eq!(other.run("ZCARD dead").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn count_of_the_dead_set_outwaits_an_outage_only_on_the_host_of_a_worker() {
+    for (previous, count, waits) in [
+        ("BRPOP jobs 1", "ZCARD dead", true),
+        ("BRPOP jobs 1", "ZCARD other", false),
+        ("PING", "ZCARD dead", false),
+    ] {
+        run(async |client, worker, outage| {
+            worker.run(previous).await;
+            outage.begin(Onset::Refusal, 60);
+            assert_eq!(client.run(count).await == Frame::Integer(0), waits, "{previous}, {count}");
+        });
+    }
+}
+
+#[test]
+fn dead_job_does_not_outlast_its_client_on_a_damaged_key() {
+    let fault = |_: &ExecuteRequest| Some(Fault::Refusal(Objection::DamagedKey.into()));
+    run_with_faults(fault, async |[mut worker, ..], _| {
+        send(&mut worker, &burial()).await;
+        sleep(Duration::from_secs(5)).await;
+        worker.stream.shutdown().await.unwrap();
+        assert!(remaining_output(&mut worker).await.contains("-NOREPLICAS"));
+    });
+}
+
+#[test]
+fn dead_job_of_sidekiq_waits_for_disk_space() {
+    let mut refusals = 0..8;
+    let fault = move |execute: &ExecuteRequest| {
+        (!execute.request.is_move() || refusals.next().is_some()).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut worker, ..], _| {
+        send(&mut worker, &burial()).await;
+        sleep(Duration::from_secs(10)).await;
+        worker.stream.shutdown().await.unwrap();
+        assert!(remaining_output(&mut worker).await.ends_with("*3\r\n:1\r\n:0\r\n:0\r\n"));
+    });
+}
+
+#[test]
+fn dead_job_that_outlasts_its_client_does_not_undo_a_later_delete() {
+    let fault = |execute: &ExecuteRequest| {
+        execute.request.is_move().then_some(Fault::Refusal(Failure::Unavailable { needed: 2, alive: 1 }))
+    };
+    run_with_faults(fault, async |[mut worker, mut other, ..], _| {
+        send(&mut worker, &(burial() + "DEL behind\r\n")).await;
+        sleep(Duration::from_secs(5)).await;
+        worker.stream.shutdown().await.unwrap();
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(other.run("SADD behind a").await, Frame::Integer(1));
+        assert!(is_error(&other.run("DEL dead").await, "TRYAGAIN"));
+    });
+}
+
+#[test]
+fn blocking_move_does_not_make_the_producers_of_its_host_wait() {
+    run(async |producer, worker, outage| {
+        worker.run("BLMOVE jobs active LEFT LEFT 1").await;
+        outage.begin(Onset::Refusal, 20);
+        send(producer, &with_sidekiq_job("RPUSH queue:a")).await;
+        assert!(is_error(&producer.read().await, "NOREPLICAS"));
+    });
 }
 
 #[test]

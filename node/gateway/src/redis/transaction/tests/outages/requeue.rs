@@ -1,4 +1,5 @@
-//! I-616: the job of a blocking pop whose client has given up returns to its queue, and only then.
+//! I-616: the job of a blocking pop or a scheduler returns to its queue if its client has given up, and only
+//! then.
 
 use super::super::threads::{Fault, run_with_faults};
 use super::*;
@@ -162,5 +163,109 @@ fn pop_that_stays_in_doubt_delays_no_write_of_its_other_keys() {
         assert_eq!(other.run("RPUSH healthy a").await, Frame::Integer(1));
         assert_eq!(other.run("RPUSH behind a").await, Frame::Integer(1));
         assert!(is_error(&other.run("DEL silent").await, "TRYAGAIN"));
+    });
+}
+
+const SIDEKIQ_JOB: &str = r#"{"class":"Job","args":[],"jid":"b4a577ed"}"#;
+const TAKE_ONE: &str = "local job = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', ARGV[1], 'LIMIT', 0, 1)[1] \
+                        if job then redis.call('ZREM', KEYS[1], job) end return job";
+const TAKE_ALL: &str = "local jobs = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', ARGV[1]) \
+                        redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', ARGV[1]) return jobs";
+
+/// Calls a script for the jobs that are due at time 10.5, and makes time real. Virtual time would jump to the
+/// next timeout while the script runs on its thread.
+async fn take_due_jobs(client: &mut Client<'_>, script: &str, key: &str) {
+    tokio::time::resume();
+    send(client, &format!("EVAL \"{script}\" 1 {key} 10.5\n")).await;
+}
+
+#[test]
+fn due_jobs_of_a_scheduler_that_gives_up_in_an_outage_stay_due() {
+    for (script, key, job) in [
+        (TAKE_ONE, "schedule", SIDEKIQ_JOB),
+        (TAKE_ONE, "app:retry", SIDEKIQ_JOB),
+        (TAKE_ALL, "huey.schedule.app", "task"),
+    ] {
+        let is_down = Rc::new(Cell::new(false));
+        let has_committed = Rc::new(Cell::new(false));
+        let shared = [&is_down, &has_committed].map(Rc::clone);
+        let fault = move |execute: &ExecuteRequest| {
+            let [is_down, has_committed] = &shared;
+            let is_lost = is_down.get() && !execute.request.commands.iter().all(Command::is_read);
+            has_committed.update(|has_committed| has_committed || is_lost);
+            is_lost.then_some(Fault::LostReply)
+        };
+        run_with_faults(fault, async |[mut scheduler, mut other, ..], _| {
+            other.run(&format!("ZADD {key} 1 {job} 20 later")).await;
+            is_down.set(true);
+            take_due_jobs(&mut scheduler, script, key).await;
+            while !has_committed.get() {
+                sleep(Duration::from_millis(10)).await;
+            }
+            tokio::time::pause();
+            sleep(Duration::from_secs(5)).await;
+            scheduler.stream.shutdown().await.unwrap();
+            sleep(Duration::from_secs(60)).await;
+            is_down.set(false);
+            assert!(remaining_output(&mut scheduler).await.starts_with("-UNKNOWN"), "{key}");
+            assert_eq!(other.run(&format!("ZRANGEBYSCORE {key} 10.5 10.5")).await, items(&[job]), "{key}");
+            assert_eq!(other.run(&format!("ZCARD {key}")).await, Frame::Integer(2), "{key}");
+        });
+    }
+}
+
+#[test]
+fn only_the_removal_of_a_known_scheduler_that_has_left_is_undone() {
+    let moving = format!("redis.call('RPUSH', 'taken', 1) {TAKE_ONE}");
+    let cases = [
+        ("its scheduler has left", TAKE_ONE, "schedule", SIDEKIQ_JOB, true, 1),
+        ("its scheduler waits", TAKE_ONE, "schedule", SIDEKIQ_JOB, false, 0),
+        ("the member is no job of Sidekiq", TAKE_ONE, "schedule", "member", true, 0),
+        ("the key is no schedule", TAKE_ONE, "holders", SIDEKIQ_JOB, true, 0),
+        ("the script has stored something", moving.as_str(), "schedule", SIDEKIQ_JOB, true, 0),
+    ];
+    for (case, script, key, member, leaves, remaining) in cases {
+        run(async |client, other, _| {
+            other.run(&format!("ZADD {key} 1 {member}")).await;
+            take_due_jobs(client, script, key).await;
+            send(client, "SET behind 1\n").await;
+            if leaves {
+                client.stream.shutdown().await.unwrap();
+                assert_eq!(remaining_output(client).await.contains(member), remaining == 0, "{case}");
+            } else {
+                assert_eq!([client.read().await, client.read().await], [Frame::bulk(member), Frame::OK]);
+            }
+            assert_eq!(other.run(&format!("ZCARD {key}")).await, Frame::Integer(remaining), "{case}");
+            assert_eq!(other.run("EXISTS behind").await, Frame::Integer(1 - remaining), "{case}");
+        });
+    }
+}
+
+#[test]
+fn only_the_due_tasks_of_huey_are_queued_on_nearly_full_disks() {
+    let task = |number: u8| format!("header-1b4e28ba-2fa1-41d2-883f-0016d3cca42{number}-body");
+    let is_full = Rc::new(Cell::new(false));
+    let shared = Rc::clone(&is_full);
+    let fault = move |execute: &ExecuteRequest| {
+        let adds = execute.request.commands.iter().any(Command::stores_data) && !execute.request.is_move();
+        (adds && shared.get()).then_some(Fault::Refusal(Failure::DiskFull))
+    };
+    run_with_faults(fault, async |[mut scheduler, mut pooled, ..], _| {
+        scheduler.run(&format!("ZADD huey.schedule.app 1 {} 2 {} 20 {}", task(1), task(2), task(3))).await;
+        is_full.set(true);
+        take_due_jobs(&mut scheduler, TAKE_ALL, "huey.schedule.app").await;
+        assert!(!scheduler.read().await.is_error());
+        for (push, number, is_due) in [
+            ("LPUSH huey.redis.app", 3, false),
+            ("LPUSH other", 1, false),
+            ("LPUSH huey.redis.app", 1, true),
+            ("ZADD huey.redis.ranked 0", 2, true),
+        ] {
+            let reply = pooled.run(&format!("{push} new-{}", task(number))).await;
+            assert!(
+                if is_due { reply == Frame::Integer(1) } else { is_error(&reply, "OOM") },
+                "{push} {number}"
+            );
+        }
     });
 }
