@@ -1,5 +1,6 @@
 """Checks a linearizable queue: each job is delivered once, or is still in the queue. A list keeps its order.
 
+The job of a blocking pop whose client has left can leave the queue, and return to its head later.
 Every job is unique, so no search is needed. The time for n pushes and pops grows as n log n.
 """
 
@@ -8,7 +9,7 @@ from collections.abc import Iterator
 from itertools import accumulate
 
 from check_types import additions, check_order, check_origins
-from history import Key, Operation, Outcome, Rule, Source, Violation
+from history import Doubt, Key, Operation, Outcome, Rule, Source, Violation
 
 
 def earlier(first: Operation, second: Operation) -> Operation:
@@ -60,6 +61,18 @@ def check_vanished(key: Key, vanished: dict[Operation, Operation]) -> Iterator[V
         yield Violation(Rule.VANISHED, key, vanished[lost[0]], tuple(lost))
 
 
+def check_returned(key: Key, suspects: list[tuple[Operation, Violation]]) -> Iterator[Violation]:
+    """These jobs were seen out of place. Each needs its own blocking pop whose client has left."""
+    requeuing = [pop for pop in key.having("pop") if pop.form == "blocking" and pop.doubt is Doubt.LEFT]
+    starts = sorted(pop.started for pop in requeuing)
+    returned: set[Operation] = set()
+    for job, violation in sorted(suspects, key=lambda suspect: suspect[1].read.ended):
+        if len(returned) < bisect_right(starts, violation.read.ended):
+            returned.add(job)
+        if job not in returned:
+            yield violation
+
+
 def check_backup(key: Key, read: Operation, deliveries: dict[str, Operation]) -> Iterator[Violation]:
     """A backup may hold an undecided attempt of any pop that was running, whatever its later answer."""
     present = set(read.result)
@@ -89,19 +102,25 @@ def check_queue(key: Key) -> Iterator[Violation]:
     yield from check_vanished(
         key, {add: one for add, one in witnesses.items() if add.value not in deliveries}
     )
+    suspects: list[tuple[Operation, Violation]] = []
     for add, witness in witnesses.items():
         delivery = deliveries.get(add.value)
         if delivery and witness.precedes(delivery):
             is_overtaken = witness.action == "pop" and witness.result
-            yield Violation(Rule.REORDERED if is_overtaken else Rule.LOST, key, witness, (add, delivery))
+            rule = Rule.REORDERED if is_overtaken else Rule.LOST
+            suspects.append((add, Violation(rule, key, witness, (add, delivery))))
 
     for read in key.acknowledged("elements"):
         yield from check_origins(key, read, adds)
         if key.shape == "list":
-            yield from check_order(key, read, adds)
+            # The last write of such a violation is the job that stands too far ahead.
+            suspects += [(violation.writes[-1], violation) for violation in check_order(key, read, adds)]
         for job in read.result:
-            for removal in (deliveries.get(job), witnesses.get(adds[job]) if job in adds else None):
-                if removal and removal.precedes(read):
-                    yield Violation(Rule.OVERWRITTEN, key, read, (removal,))
+            if job in deliveries and deliveries[job].precedes(read):
+                yield Violation(Rule.OVERWRITTEN, key, read, (deliveries[job],))
+            absence = witnesses.get(adds[job]) if job in adds else None
+            if absence and absence.precedes(read):
+                suspects.append((adds[job], Violation(Rule.OVERWRITTEN, key, read, (absence,))))
         if read.source is Source.BACKUP:
             yield from check_backup(key, read, deliveries)
+    yield from check_returned(key, suspects)

@@ -63,6 +63,19 @@ class Lists(Checker):
         self.judge(Rule.REORDERED, left, pop(3, "y"), pop(4, "x"))
         self.judge(Rule.OVERWRITTEN, left, elements(3, "y"), elements(4, "x", "y"))
 
+    def test_blocking_pop_whose_client_has_left_explains_one_job_that_returns(self) -> None:
+        def left(at: float, doubt: Doubt = Doubt.LEFT) -> Operation:
+            return write("pop", at, "", UNKNOWN, doubt=doubt, is_owed_answer=True, form="blocking")
+
+        self.judge(None, left(2), pop(3, "y"), pop(4, "x"))
+        self.judge(None, left(2), elements(3, "y"), elements(4, "x", "y"))
+        self.judge(None, left(2), left(2), pop(3), elements(4, "y", "x"))
+        self.judge(Rule.LOST, left(2), pop(3), pop(4, "x"), pop(4, "y"))
+        self.judge(Rule.REORDERED, pop(2, "y"), left(3), pop(4, "x"))
+        self.judge(Rule.REORDERED, left(2, Doubt.CLOSED), pop(3, "y"), pop(4, "x"))
+        self.judge(Rule.DUPLICATED, left(2), pop(3, "x"), pop(4, "x"))
+        self.judge(Rule.OVERWRITTEN, left(2), pop(3, "x"), elements(4, "x", "y"))
+
     def test_waiting_client_explains_a_job_only_if_its_own_node_was_down(self) -> None:
         for doubt in (Doubt.CLOSED, Doubt.REPORTED):
             self.judge(None, unknown_pop(2, doubt, Event("SIGKILL", "", 2.4, 2.6)), elements(3, "y"))
