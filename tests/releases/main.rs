@@ -9,6 +9,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing)]
 
 mod acceptance;
+mod aging;
 mod chain;
 mod confirmations;
 mod conversion;

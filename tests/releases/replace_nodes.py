@@ -2,7 +2,8 @@
 """Runs today's build beside real nodes of earlier releases. Each scenario takes about a minute.
 
 upgrade   Replaces three released nodes with today's build. A released node and a new node lose their data
-          on the way. Keyspaces are created and access is revoked meanwhile.
+          on the way. Keyspaces are created and access is revoked meanwhile. Contexts from before the
+          upgrade must still work, and quotas only once it is complete.
 rollback  Upgrades two nodes, wipes a new and a released node, and returns to the released build.
 queues    Upgrades three nodes under producers and BRPOP workers, and then restarts each. No job may be
           delivered twice. During the upgrade, a job may be lost only for a pop that ends with UNKNOWN or a
@@ -33,6 +34,7 @@ from pathlib import Path
 
 import queues
 import rolling
+from contexts import HeldContexts
 from rolling import READY_WITHIN_S, Broken, Node, Writer, replace, run, wait_for
 
 RELEASED = "8df971ed"
@@ -172,6 +174,8 @@ def upgrade(builds: Builds, nodes: list[Node]) -> None:
     first, _, last = nodes
     writer = rolling.start_cluster(old, nodes)
     operator = ("--profile", first.folder / "alice.toml")
+    held = HeldContexts(old, writer.profile)
+    quota = (new, "keyspace", "alter", "bank", "--quota", "1GiB", *operator)
     for node in nodes:
         if node is last:
             replace(first, nodes, new, writer, (old, new), wipe=True)
@@ -181,9 +185,13 @@ def upgrade(builds: Builds, nodes: list[Node]) -> None:
         run(new, "keyspace", "create", name, "--mode", "linearizable", *operator)
         run(new, "access", "revoke", name, *operator)
         replace(node, nodes, new, writer, (old, new))
+        held.change()
         if node is first and rolling.protocol(old) < rolling.protocol(new):
             check_named_as_older(last, new, writer.profile)
+            check_failure("upgrade", *quota)
     rolling.speak_anew(nodes, rolling.protocol(new))
+    run(*quota)
+    run(new, "cluster", "top", *operator)
     refuse_released_node(old, new, first, builds.arguments.port + 6)
     use_linearizable(old, new, writer.profile)
     run(old, "keyspace", "create", "after", *operator)
@@ -191,6 +199,8 @@ def upgrade(builds: Builds, nodes: list[Node]) -> None:
     # This restart opens a directory that has the new format.
     replace(first, nodes, new, writer, (old, new))
     print(run(new, "cluster", "status", "--profile", writer.profile), end="")
+    held.change()
+    held.check()
     check_nothing_lost(first, writer)
 
 
