@@ -2,7 +2,6 @@
 
 use super::*;
 use anser_proto::Version;
-use anser_proto::quorum::sync::SyncReply;
 
 const TODAY_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: u64 = 3_600_000;
@@ -13,15 +12,13 @@ struct ReplicaSet {
     peers: KeyState,
     writes: u64,
     starts: u64,
-    /// The number of keys that the shard has reported as purged.
-    purged: u64,
 }
 
 impl ReplicaSet {
     fn new() -> ReplicaSet {
         let mut bench = Bench::new();
         bench.now.wall_ms = TODAY_MS;
-        ReplicaSet { bench, peers: KeyState::default(), writes: 0, starts: 1, purged: 0 }
+        ReplicaSet { bench, peers: KeyState::default(), writes: 0, starts: 1 }
     }
 
     fn restart_all(&mut self) {
@@ -61,9 +58,7 @@ impl ReplicaSet {
         self.bench.sent.push(self.bench.sync_request(Role::Syncer, request));
         let mut trims = 0;
         while let Some(message) = self.bench.sent.pop() {
-            if let Body::Synced(SyncReply::TombstonesPurged { keys }) = message.body {
-                self.purged += keys;
-            } else if message.to.node == member(1).node {
+            if message.to.node == member(1).node {
                 self.bench.step(Event::Message(message));
                 self.bench.sync();
             } else if up.iter().any(|node| member(*node).node == message.to.node) {
@@ -154,7 +149,6 @@ fn context_is_trimmed_only_once_every_replica_has_its_state() {
     assert_eq!(replicas.collect(HOUR_MS, &[2, 3]), 2);
     assert_eq!(replicas.stored().context().len(), 1);
     assert_eq!(replicas.stored(), replicas.peers);
-    assert_eq!(replicas.purged, 0, "a trim does not make the next run start at once");
     assert_eq!(replicas.bench.replica.shard.contexts.candidates.len(), 0);
     assert_eq!(replicas.collect(HOUR_MS, &[2, 3]), 0);
 }

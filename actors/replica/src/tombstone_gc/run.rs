@@ -266,6 +266,22 @@ mod tests {
     }
 
     #[test]
+    fn trimmed_context_counts_as_replicated_but_not_as_erased() {
+        let mut run = ShardGcRun::default();
+        let long = Candidate { target: GcTarget::Context, ..candidate("a", &[1]) };
+        let finish_stage = |run: &mut ShardGcRun| {
+            next_state(run).unwrap();
+            run.await_replicas(OP, KeyState::default().encode());
+            assert_eq!(run.on_ack(OP, member(1).node, member(1).node), None);
+            run.take_result().map(|(_, _, keys)| keys)
+        };
+        assert!(run.start(syncer(), Hlc(1), vec![long]).is_none());
+        assert_eq!(finish_stage(&mut run), Some(1));
+        assert!(run.start_erasing(syncer(), GcGeneration(1)).is_none());
+        assert_eq!(finish_stage(&mut run), Some(0));
+    }
+
+    #[test]
     fn large_states_end_a_run_early_and_are_still_erased() {
         let mut run = ShardGcRun::default();
         assert!(
