@@ -1,6 +1,7 @@
 """Makes the disks of the majority count as full, by restarting their nodes with a huge reserve."""
 
 import os
+import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -10,7 +11,7 @@ import redis
 import harness
 
 FULL_NODES = [1, 2]
-NO_ROOM = '\n[limits]\ndisk_reserve = "1000000GiB"\n'
+NO_ROOM_GIB = 1_000_000
 
 
 def settings(node: int) -> Path:
@@ -26,10 +27,13 @@ def is_refused() -> bool:
 
 
 @contextmanager
-def majority() -> Iterator[None]:
+def majority(has_room_for_moves: bool = False) -> Iterator[None]:
+    # A reserve just above the free space makes the disks only nearly full.
+    free_gib = shutil.disk_usage(settings(0)).free >> 30
+    reserve_gib = free_gib * 5 // 4 + 1 if has_room_for_moves else NO_ROOM_GIB
     usual = {node: settings(node).read_text() for node in FULL_NODES}
     for node in FULL_NODES:
-        settings(node).write_text(usual[node] + NO_ROOM)
+        settings(node).write_text(f'{usual[node]}\n[limits]\ndisk_reserve = "{reserve_gib}GiB"\n')
         harness.kill_and_await(node)
     harness.wait_for("producers are refused", is_refused)
     yield

@@ -130,7 +130,7 @@ impl<'a> OutageWait<'a> {
             // Once its client has left, the write would hold up the pops that free the space.
             Cause::DiskFull if !session.is_known_connected() => false,
             Cause::DiskFull if sequel == Sequel::DueJob => session.removals.holds_due_job.get(),
-            Cause::DiskFull => sequel == Sequel::ReturnedJob,
+            Cause::DiskFull => matches!(sequel, Sequel::ReturnedJob | Sequel::JobRecord),
             Cause::Overloaded if sequel.has_only_copy() => true,
             _ => self.is_outage(cause),
         };

@@ -6,8 +6,8 @@
 mod abandonment;
 pub(crate) mod clients;
 mod commands;
-mod due_tasks;
 pub(crate) mod events;
+mod held_tasks;
 mod info;
 mod key_locks;
 pub(crate) mod libraries;
@@ -40,7 +40,7 @@ use anser_quic::LogLimiter;
 use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use clients::{ClientInfo, Clients};
-use due_tasks::DueTasks;
+use held_tasks::HeldTasks;
 use key_locks::KeyLocks;
 use pubsub::PubSub;
 use removals::SessionRemovals;
@@ -67,7 +67,7 @@ pub(crate) struct SharedService {
     sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
-    due_tasks: Arc<DueTasks>,
+    held_tasks: Arc<HeldTasks>,
     refusals: Arc<Refusals>,
     fallbacks: Arc<FallbackLog>,
     warnings: Arc<LogLimiter<&'static str>>,
@@ -86,7 +86,7 @@ impl SharedService {
             sentinel: Arc::default(),
             key_counts: Arc::default(),
             workers: Arc::default(),
-            due_tasks: Arc::default(),
+            held_tasks: Arc::default(),
             refusals: Arc::default(),
             fallbacks: Arc::default(),
             warnings: Arc::default(),
@@ -108,7 +108,7 @@ impl SharedService {
             sentinel: self.sentinel,
             key_counts: self.key_counts,
             workers: self.workers,
-            due_tasks: self.due_tasks,
+            held_tasks: self.held_tasks,
             refusals: self.refusals,
             fallbacks: self.fallbacks,
             warnings: self.warnings,
@@ -130,7 +130,7 @@ pub(crate) struct RedisService {
     pub(crate) sentinel: Arc<Sentinel>,
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
-    due_tasks: Arc<DueTasks>,
+    held_tasks: Arc<HeldTasks>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) fallbacks: Arc<FallbackLog>,
     /// Keyed by the message.

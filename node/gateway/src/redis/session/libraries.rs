@@ -16,8 +16,6 @@ const HUEY_SCHEDULE: &[u8] = b"huey.schedule.";
 /// The lengths of the groups of hexadecimal digits in a UUID, and its length with their hyphens.
 const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 const UUID_BYTES: usize = 36;
-/// The ID of Huey's task is within this many bytes from its start.
-const HUEY_HEADER_BYTES_MAX: usize = 256;
 /// Sidekiq's sets of delayed, failed and dead jobs, and the start of its queues. Each may have a namespace.
 const SIDEKIQ_SCHEDULE: &[u8] = b"schedule";
 const SIDEKIQ_RETRIES: &[u8] = b"retry";
@@ -27,6 +25,13 @@ const SIDEKIQ_QUEUE: &[u8] = b"queue:";
 const SIDEKIQ_JOB_PROPERTY: &[u8] = br#""jid":""#;
 /// A property of each message of Celery. It stands behind the message's body.
 const CELERY_MESSAGE_PROPERTY: &[u8] = br#""delivery_tag""#;
+/// The starts of the keys of Celery's results, and of its chords.
+const CELERY_RESULT: &[u8] = b"celery-task-meta-";
+const CELERY_CHORD: &[u8] = b"celery-taskset-meta-";
+/// The start of Celery's message, and two of its headers.
+const CELERY_MESSAGE_START: &[u8] = br#"{"body": "#;
+const CELERY_RETRIES: &[u8] = br#""retries": "#;
+const CELERY_PARENT: &[u8] = br#""parent_id": "#;
 
 /// Whether a key belongs to RQ.
 pub(super) fn is_rq_key(key: &Key) -> bool {
@@ -38,31 +43,39 @@ pub(super) fn is_worker_key(key: &Key) -> bool {
     is_rq_key(key) || key.as_bytes().starts_with(HUEY_PREFIX)
 }
 
-/// The ID of a task of Huey: the first UUID in it. A compressed task shows none.
-pub(super) fn huey_task_id(task: &[u8]) -> Option<u128> {
-    task.windows(UUID_BYTES).take(HUEY_HEADER_BYTES_MAX).find_map(|text| {
+/// Whether a key is a queue of Huey. With priorities, that is a sorted set.
+pub(super) fn is_huey_queue(key: &Key) -> bool {
+    key.as_bytes().starts_with(HUEY_QUEUE)
+}
+
+/// The UUIDs in a task of Huey. The first is its own ID, and its successors' are among the others. A
+/// compressed task shows none.
+pub(super) fn huey_task_ids(task: &[u8]) -> impl Iterator<Item = u128> {
+    task.windows(UUID_BYTES).filter_map(|text| {
         let groups = || text.split(|byte| *byte == b'-');
         if text.get(UUID_GROUPS[0]) != Some(&b'-') || !groups().map(<[u8]>::len).eq(UUID_GROUPS) {
             return None;
         }
-        groups()
-            .flatten()
-            .try_fold(0, |id, digit| Some(id << 4 | u128::from(char::from(*digit).to_digit(16)?)))
+        let mut digits = groups().flatten().map(|digit| char::from(*digit).to_digit(16));
+        digits.try_fold(0, |id, digit| Some(id * 16 + u128::from(digit?)))
     })
 }
 
-/// The ID of the task that a command adds to a queue of Huey. With priorities, that queue is a sorted set.
-pub(super) fn queued_huey_task(key: &Key, command: &Command) -> Option<u128> {
-    if !key.as_bytes().starts_with(HUEY_QUEUE) {
+/// The ID of the task that a command adds to a queue or schedule of Huey, or whose result it stores. A
+/// chord counts as a task.
+pub(super) fn stored_huey_task(key: &Key, command: &Command) -> Option<u128> {
+    if !key.as_bytes().starts_with(HUEY_PREFIX) {
         return None;
     }
-    match command {
-        Command::List(ListCommand::Push { items, .. }) if items.len() == 1 => huey_task_id(items.first()?),
-        Command::SortedSet(SortedSetCommand::Add { members, .. }) if members.len() == 1 => {
-            huey_task_id(&members.first()?.0)
-        }
-        _ => None,
-    }
+    let task: &[u8] = match command {
+        Command::List(ListCommand::Push { items, .. }) => only(items)?,
+        Command::SortedSet(SortedSetCommand::Add { members, .. }) => &only(members)?.0,
+        Command::Map(MapCommand::Set(fields)) => &only(fields)?.0,
+        Command::Map(MapCommand::Increment { field, .. }) => field,
+        // With expiring results, each has a key of its own.
+        _ => key.as_bytes(),
+    };
+    huey_task_ids(task).next()
 }
 
 /// Whether a key holds the delayed tasks of Huey.
@@ -130,6 +143,36 @@ pub(crate) fn records_celery_job(actions: &[Action]) -> bool {
     };
     let ([(member, _)], [(field, value)]) = (&members[..], &fields[..]) else { return false };
     member == field && contains(value, CELERY_MESSAGE_PROPERTY)
+}
+
+/// Whether a running task of Celery queues its retry or a successor. Celery drops that if the push fails.
+pub(super) fn continues_celery_task(command: &Command) -> bool {
+    let Command::List(ListCommand::Push { items, .. }) = command else { return false };
+    let Some(message) = only(items).filter(|message| message.starts_with(CELERY_MESSAGE_START)) else {
+        return false;
+    };
+    matches!(byte_after(message, CELERY_RETRIES), Some(b'1'..=b'9'))
+        || byte_after(message, CELERY_PARENT) == Some(b'"')
+}
+
+/// Whether a key holds the state of a task of Celery. Only a worker writes it, with a block. If that fails,
+/// the task's chord never completes.
+pub(crate) fn is_celery_result(key: &Key) -> bool {
+    key.as_bytes().starts_with(CELERY_RESULT)
+}
+
+/// Whether a key belongs to a chord of Celery. Only a worker runs a script on it.
+pub(crate) fn is_celery_chord(key: &Key) -> bool {
+    key.as_bytes().starts_with(CELERY_CHORD)
+}
+
+fn only<T>(elements: &[T]) -> Option<&T> {
+    elements.first().filter(|_| elements.len() == 1)
+}
+
+/// The byte that follows the last occurrence of `part`.
+fn byte_after(text: &[u8], part: &[u8]) -> Option<u8> {
+    text.windows(part.len() + 1).rev().find(|window| window.starts_with(part))?.last().copied()
 }
 
 fn contains(text: &[u8], part: &[u8]) -> bool {

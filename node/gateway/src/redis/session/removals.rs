@@ -8,7 +8,8 @@
 
 use super::Session;
 use super::libraries::{
-    buries_sidekiq_job, counts_sidekiq_dead_set, pushed_sidekiq_end, retries_sidekiq_job,
+    buries_sidekiq_job, continues_celery_task, counts_sidekiq_dead_set, pushed_sidekiq_end,
+    retries_sidekiq_job,
 };
 use crate::store::WriteKind;
 use anser_model::Key;
@@ -57,12 +58,14 @@ pub(crate) enum Sequel {
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
     DueJob,
-    /// Sidekiq stores a job that is due, has failed, is dead or was interrupted, or Huey queues a due task.
-    /// That is a move too, and no later write of the application depends on its order.
+    /// Sidekiq stores a job that is due, has failed, is dead or was interrupted, or Huey writes for a task
+    /// that it [holds](super::held_tasks). That is a move too, and no later write of the application
+    /// depends on its order.
     ReturnedJob,
     /// It may replace data, so its client must be known to wait.
     Block,
-    /// The block with which Celery records a job that it has popped on another connection.
+    /// The block with which Celery records a job that it has popped on another connection, or the push of
+    /// that job's retry or successor.
     JobRecord,
 }
 
@@ -157,10 +160,13 @@ impl Session {
             Some(End::Front) => follows && self.removals.holds_due_job.get(),
             // The producers of some other libraries push there too.
             Some(End::Back) => self.has_host_popped(),
-            None => retries_sidekiq_job(key, command) || self.queues_due_task(key, command),
+            None => retries_sidekiq_job(key, command) || self.stores_held_task(key, command),
         };
         if commands.iter().all(returns_job) || buries_sidekiq_job(key, commands) {
             return Sequel::ReturnedJob;
+        }
+        if commands.iter().all(continues_celery_task) {
+            return Sequel::JobRecord;
         }
         if !follows {
             return Sequel::Nothing;

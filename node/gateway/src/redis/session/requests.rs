@@ -1,6 +1,6 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
-use super::libraries::is_worker_key;
+use super::libraries::{is_huey_queue, is_worker_key};
 use super::removals::{Sequel, is_push, takes_job};
 use super::workers::is_safe_to_resend;
 use super::{Session, unexpected_reply};
@@ -31,6 +31,8 @@ struct AllowedRequest {
     is_bulk: bool,
     /// Whether it is linearizable, and [takes a job](takes_job).
     takes_job: bool,
+    /// Whether that is a task of Huey.
+    takes_task: bool,
     sequel: Sequel,
     pushes_due_job: bool,
     /// Whether it is a linearizable write of RQ or Huey, from the host of a worker.
@@ -207,6 +209,7 @@ impl Session {
             is_write,
             is_bulk,
             takes_job,
+            takes_task: takes_job && is_huey_queue(key),
             sequel,
             pushes_due_job: sequel == Sequel::DueJob && commands.iter().any(is_push),
             is_worker_write,
@@ -245,6 +248,9 @@ impl Session {
                 }
                 if request.takes_job {
                     self.record_taking(&executed.replies);
+                }
+                if request.takes_task {
+                    self.record_popped_task(&executed.replies);
                 }
                 if request.pushes_due_job {
                     self.record_queued_job();

@@ -10,10 +10,11 @@ use super::call::{self, Prepared, ScriptCall};
 use super::failure::Failure;
 use super::plan::{Item, Plan, Verdict};
 use super::revision::Obstacle;
+use super::room_wait::RoomWait;
 use super::{combined, request, revision};
 use crate::redis::outages::OutageWait;
 use crate::redis::requeue::requeue_unless_awaited;
-use crate::redis::session::libraries::is_huey_schedule;
+use crate::redis::session::libraries::{is_celery_chord, is_huey_schedule};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::removals::{Removal, Sequel};
 use crate::redis::session::workers::WorkerScope;
@@ -122,6 +123,13 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let mut result = attempt(start_by).await;
     if result.is_err() {
         result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+        let mut room_wait = RoomWait::new(session);
+        while result.as_ref().is_err_and(StoreError::is_refused_addition)
+            && key.as_ref().is_some_and(is_celery_chord)
+            && let Some(start_by) = Box::pin(room_wait.pause_for_outcome()).await
+        {
+            result = Box::pin(attempt(start_by)).await;
+        }
         if may_write {
             let wait = OutageWait::new(session, WorkerScope::BlockedConnections);
             result = Box::pin(wait.repeat(Sequel::Nothing, start_by, result, attempt)).await;

@@ -12,6 +12,7 @@ use super::pace::Deadline;
 use super::per_key::{Progress, Rehearsal, Shares};
 use super::plan::{Item, ItemAnswer, Plan, Verdict};
 use super::revision::Obstacle;
+use super::room_wait::RoomWait;
 use super::write_order::WriteOrder;
 use super::{commit, patience};
 use crate::cause::Cause;
@@ -20,6 +21,7 @@ use crate::redis::long_locks::LongLockWait;
 use crate::redis::outages::OutageWait;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::Session;
+use crate::redis::session::libraries::is_celery_result;
 use crate::redis::session::workers::WorkerScope;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
@@ -54,8 +56,9 @@ impl Block<'_> {
         let mut finding = Finding::Nothing;
         let mut lock_wait = LongLockWait::new(self.session);
         let mut outage_wait = OutageWait::new(self.session, WorkerScope::Host);
+        let mut room_wait = RoomWait::new(self.session);
         // No finding leads back to an earlier choice, so the third attempt is the last, except after a stall,
-        // a long lock or an outage.
+        // a long lock, an outage or a wait for disk space.
         loop {
             let choice = choose(&outline, finding);
             let is_atomic = !matches!(choice, CommitChoice::PerKey(_));
@@ -80,6 +83,12 @@ impl Block<'_> {
             let keys = &self.queued.keys;
             let is_one_request = !is_atomic && keys.len() == 1 && self.stages.is_empty();
             if is_one_request && is_temporary && Box::pin(lock_wait.outwait(keys)).await.is_some() {
+                continue;
+            }
+            let lacks_room =
+                matches!(&ending, Err(Frame::Error(error)) if error.class == ErrorClass::DiskFull);
+            let is_result = || is_one_request && keys.iter().all(is_celery_result);
+            if lacks_room && is_result() && Box::pin(room_wait.pause_for_outcome()).await.is_some() {
                 continue;
             }
             // The other transactions have outwaited an outage by themselves.

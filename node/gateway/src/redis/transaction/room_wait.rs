@@ -1,4 +1,4 @@
-//! Lets a move, Celery's record of a job or a block of RQ wait for room on nearly full disks.
+//! Lets a move, Celery's records and results, or a block of RQ wait for room on nearly full disks.
 //!
 //! Invariant (I-422): a waiting move holds no lock, and has no effect. It gets no error for lack of space
 //! while its client waits, since workers exit on one.
@@ -36,6 +36,16 @@ impl<'a> RoomWait<'a> {
             return None;
         }
         self.pause().await
+    }
+
+    /// Pauses after a worker of Celery could not store the outcome of a task. Returns the latest start of
+    /// another attempt.
+    pub(super) async fn pause_for_outcome(&mut self) -> Option<Instant> {
+        if self.session.is_linearizable() && self.session.is_known_waiting() {
+            self.pause().await
+        } else {
+            None
+        }
     }
 
     /// Pauses while the client is connected. Returns the latest start of another attempt.

@@ -1,5 +1,6 @@
 //! Tests of pops, moves and blocks while the replicas fail. Time is virtual.
 
+mod full_disks;
 mod in_doubt;
 mod long_locks;
 mod long_writes;

@@ -180,6 +180,21 @@ fn dead_job_of_sidekiq_outwaits_an_earlier_one_whose_client_has_left() {
 }
 
 #[test]
+fn dead_job_waits_for_an_abandoned_delete_of_its_set() {
+    let fault = |execute: &ExecuteRequest| (execute.key.as_bytes() == "silent").then_some(Fault::LostReply);
+    run_with_faults(fault, async |[mut operator, mut worker, mut other, ..], _| {
+        send(&mut operator, "DEL silent\r\nPING\r\nMULTI\r\nDEL dead\r\nEXEC\r\n").await;
+        operator.stream.shutdown().await.unwrap();
+        sleep(Duration::from_millis(100)).await;
+        send(&mut worker, &burial()).await;
+        sleep(Duration::from_secs(1)).await;
+        assert_eq!(other.run("ZCARD dead").await, Frame::Integer(0));
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(other.run("ZCARD dead").await, Frame::Integer(1));
+    });
+}
+
+#[test]
 fn count_of_the_dead_set_outwaits_an_outage_only_on_the_host_of_a_worker() {
     for (previous, count, waits) in [
         ("BRPOP jobs 1", "ZCARD dead", true),

@@ -169,12 +169,12 @@ fn pop_that_stays_in_doubt_delays_no_write_of_its_other_keys() {
 const SIDEKIQ_JOB: &str = r#"{"class":"Job","args":[],"jid":"b4a577ed"}"#;
 const TAKE_ONE: &str = "local job = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', ARGV[1], 'LIMIT', 0, 1)[1] \
                         if job then redis.call('ZREM', KEYS[1], job) end return job";
-const TAKE_ALL: &str = "local jobs = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', ARGV[1]) \
+pub(super) const TAKE_ALL: &str = "local jobs = redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', ARGV[1]) \
                         redis.call('ZREMRANGEBYSCORE', KEYS[1], '-inf', ARGV[1]) return jobs";
 
 /// Calls a script for the jobs that are due at time 10.5, and makes time real. Virtual time would jump to the
 /// next timeout while the script runs on its thread.
-async fn take_due_jobs(client: &mut Client<'_>, script: &str, key: &str) {
+pub(super) async fn take_due_jobs(client: &mut Client<'_>, script: &str, key: &str) {
     tokio::time::resume();
     send(client, &format!("EVAL \"{script}\" 1 {key} 10.5\n")).await;
 }
@@ -239,33 +239,4 @@ fn only_the_removal_of_a_known_scheduler_that_has_left_is_undone() {
             assert_eq!(other.run("EXISTS behind").await, Frame::Integer(1 - remaining), "{case}");
         });
     }
-}
-
-#[test]
-fn only_the_due_tasks_of_huey_are_queued_on_nearly_full_disks() {
-    let task = |number: u8| format!("header-1b4e28ba-2fa1-41d2-883f-0016d3cca42{number}-body");
-    let is_full = Rc::new(Cell::new(false));
-    let shared = Rc::clone(&is_full);
-    let fault = move |execute: &ExecuteRequest| {
-        let adds = execute.request.commands.iter().any(Command::stores_data) && !execute.request.is_move();
-        (adds && shared.get()).then_some(Fault::Refusal(Failure::DiskFull))
-    };
-    run_with_faults(fault, async |[mut scheduler, mut pooled, ..], _| {
-        scheduler.run(&format!("ZADD huey.schedule.app 1 {} 2 {} 20 {}", task(1), task(2), task(3))).await;
-        is_full.set(true);
-        take_due_jobs(&mut scheduler, TAKE_ALL, "huey.schedule.app").await;
-        assert!(!scheduler.read().await.is_error());
-        for (push, number, is_due) in [
-            ("LPUSH huey.redis.app", 3, false),
-            ("LPUSH other", 1, false),
-            ("LPUSH huey.redis.app", 1, true),
-            ("ZADD huey.redis.ranked 0", 2, true),
-        ] {
-            let reply = pooled.run(&format!("{push} new-{}", task(number))).await;
-            assert!(
-                if is_due { reply == Frame::Integer(1) } else { is_error(&reply, "OOM") },
-                "{push} {number}"
-            );
-        }
-    });
 }
