@@ -125,6 +125,22 @@ class Retries(unittest.TestCase):
             bank = self.connect(unknown, self.serve(200, {"results": [problem]}))
             self.assertIsInstance(bank.batch([Put("a", 1)])[0], error)
 
+    def test_call_after_an_interruption_does_not_wait_for_its_locks(self) -> None:
+        db = self.enterContext(anser.Client(anser.Cluster([self.serve(403, DENIED)])))
+        keys = db.keyspace("default", anser.TEXT)
+        leaked = threading.Lock()
+
+        def interrupt(_: httpx.Request) -> None:
+            assert leaked.acquire(blocking=False), "the interrupted pool is still in use"
+            raise KeyboardInterrupt
+
+        db._http.event_hooks["request"].append(interrupt)
+        with self.assertRaises(KeyboardInterrupt):
+            keys.get("key")
+        with self.assertRaises(anser.AnserError):
+            keys.get("key")
+        self.assertEqual(len(self.requests), 1)
+
     def test_burst_takes_turns_and_the_later_requests_avoid_a_failed_node(self) -> None:
         failing = self.serve(503, BUSY)
 

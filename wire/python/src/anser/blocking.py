@@ -59,8 +59,8 @@ class Client:
         self, cluster: Cluster, *, timeout: float | None = None, retry_for: float = RETRY_FOR_DEFAULT_S
     ) -> None:
         self._nodes = Nodes(cluster, timeout, retry_for)
-        self._http = httpx.Client(verify=cluster.tls or True, limits=POOL_LIMITS, trust_env=False)
-        self._turns = {queue: threading.Semaphore(REQUESTS_MAX) for queue in Queue}
+        self._tls = cluster.tls or httpx.create_ssl_context(trust_env=False)
+        self._open_pool()
 
     def keyspace(
         self, name: str, codec: Codec[T], *, resolve: Resolver[T] | None = None, consistency: Level = None
@@ -77,6 +77,10 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _open_pool(self) -> None:
+        self._http = httpx.Client(verify=self._tls, limits=POOL_LIMITS, trust_env=False)
+        self._turns = {queue: threading.Semaphore(REQUESTS_MAX) for queue in Queue}
 
     def _call(self, operation: Callable[P, Steps[R]]) -> Callable[P, R]:
         @wraps(operation)
@@ -99,25 +103,34 @@ class Client:
         with ExitStack() as responses, ExitStack() as turn:
             while effect := advance(steps, result):
                 result = None
+                if isinstance(effect, Emit):
+                    yield effect.item
+                    continue
                 try:
-                    match effect:
-                        case AwaitTurn(queue):
-                            turn.enter_context(self._turns[queue])
-                        case Send(request, is_stream):
-                            request.extensions["trace"] = effect.trace
-                            responses.close()
-                            result = response = self._http.send(request, stream=True)
-                            responses.callback(response.close)
-                            if not (is_stream and response.is_success):
-                                response.read()
-                            chunks = response.iter_bytes()
-                        case Receive():
-                            result = next(chunks, b"")
-                        case Pause(seconds):
-                            time.sleep(seconds)
-                        case Emit(item):
-                            yield item
-                except IO_ERRORS as error:
-                    result = error
-                if isinstance(effect, Send):
-                    turn.close()
+                    try:
+                        match effect:
+                            case AwaitTurn(queue):
+                                turn.enter_context(self._turns[queue])
+                            case Send(request, is_stream):
+                                request.extensions["trace"] = effect.trace
+                                responses.close()
+                                result = response = self._http.send(request, stream=True)
+                                responses.callback(response.close)
+                                if not (is_stream and response.is_success):
+                                    response.read()
+                                chunks = response.iter_bytes()
+                            case Receive():
+                                result = next(chunks, b"")
+                            case Pause(seconds):
+                                time.sleep(seconds)
+                    except IO_ERRORS as error:
+                        result = error
+                    if isinstance(effect, Send):
+                        turn.close()
+                except BaseException:
+                    # A signal's exception can leave any lock of the pool held, so it must not be used again.
+                    responses.pop_all()
+                    turn.pop_all()
+                    if not self._nodes.is_closed:
+                        self._open_pool()
+                    raise
