@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import random
 import signal
 import socket
 import subprocess
@@ -81,8 +82,10 @@ def free_ports() -> int:
         return True
 
     kinds = (socket.SOCK_STREAM, socket.SOCK_DGRAM)
+    # A random order keeps programs that start together from choosing the same range.
+    bases = random.sample(PORTS, len(PORTS))
     return next(
-        base for base in PORTS if all(is_free(base + i, kind) for i in range(PORTS.step) for kind in kinds)
+        base for base in bases if all(is_free(base + i, kind) for i in range(PORTS.step) for kind in kinds)
     )
 
 
