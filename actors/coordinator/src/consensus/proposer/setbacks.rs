@@ -16,8 +16,10 @@ use anser_proto::{Refusal, Tick};
 /// The shortest backoff.
 const BACKOFF_US_MIN: u64 = 2_000;
 /// Backoffs double up to this time, or up to the duration of a round if that is longer. It also bounds their
-/// jitter.
+/// usual jitter.
 const BACKOFF_US_MAX: u64 = 100_000;
+/// After repeated rejections, the jitter grows up to this many times the backoff.
+const JITTER_BACKOFFS_MAX: u64 = 4;
 /// A round counts with at most the batch's remaining time divided by this number. Two more must follow the
 /// backoff, and a round may have been long because of an outage.
 const BACKOFF_PARTS: u64 = 3;
@@ -72,7 +74,8 @@ impl Proposer {
     pub(super) fn back_off(&mut self, cx: &mut Cx<'_>) {
         self.stage = Stage::BackingOff;
         self.learned = None;
-        self.restart_at = self.backoff_end(BACKOFF_US_MIN, BACKOFF_US_MAX, cx);
+        let least_us = backoff(BACKOFF_US_MIN, BACKOFF_US_MAX, self.setbacks.into());
+        self.restart_at = self.backoff_end(least_us, least_us, cx);
     }
 
     /// Counts a rejection, and returns the time at which to compete again. The rival needs up to two rounds,
@@ -80,14 +83,24 @@ impl Proposer {
     pub(super) fn on_rejected(&mut self, cx: &mut Cx<'_>) -> Tick {
         cx.out.count(Count::Register(RegisterCount::BallotRejected));
         let first_us = self.round_us.saturating_mul(2).max(BACKOFF_US_MIN);
-        let affordable_us = self.header.deadline.since_us(cx.now.tick) / BACKOFF_PARTS;
-        self.backoff_end(first_us, self.round_us.min(affordable_us).max(BACKOFF_US_MAX), cx)
+        let left_us = self.header.deadline.since_us(cx.now.tick);
+        let affordable_us = left_us / BACKOFF_PARTS;
+        let setbacks = u32::from(self.setbacks);
+        let least_us = backoff(first_us, self.round_us.min(affordable_us).max(BACKOFF_US_MAX), setbacks);
+        let mut jitter_us = least_us.min(BACKOFF_US_MAX);
+        // A rival's large `Accept` can take far longer than this proposer's `Prepare`, and each would then
+        // overtake the other for ever. Not a longer least backoff, which starves the proposer that has lost.
+        if let Some(doublings) = setbacks.checked_sub(1) {
+            let spare_us = left_us.saturating_sub(least_us.saturating_mul(BACKOFF_PARTS));
+            let widest_us = least_us.saturating_mul(JITTER_BACKOFFS_MAX).min(affordable_us).min(spare_us);
+            jitter_us = jitter_us.max(backoff(first_us, widest_us, doublings));
+        }
+        self.backoff_end(least_us, jitter_us, cx)
     }
 
-    fn backoff_end(&mut self, first_us: u64, max_us: u64, cx: &mut Cx<'_>) -> Tick {
-        let least_us = backoff(first_us, max_us, self.setbacks.into());
+    fn backoff_end(&mut self, least_us: u64, jitter_us: u64, cx: &mut Cx<'_>) -> Tick {
         self.setbacks = self.setbacks.saturating_add(1);
-        cx.now.tick.plus_us(least_us + cx.view.random.below(least_us.min(BACKOFF_US_MAX)))
+        cx.now.tick.plus_us(least_us + cx.view.random.below(jitter_us))
     }
 
     /// Returns the calls that another proposer can decide.

@@ -115,6 +115,33 @@ fn backoff_lasts_a_slow_round() {
 }
 
 #[test]
+fn repeated_rejections_leave_a_rival_time_for_several_rounds() {
+    const ROUND_US: u64 = 210_000;
+    const STEP_US: u64 = 10_000;
+    let mut bank = owned();
+    let request = ClientRequest::Execute(Box::new(bank.request(INCREMENT)));
+    let mut sent = bank.rig.ask_within(30_000_000, session(), Body::Client(request));
+    let mut longest_us = 0;
+    for _ in 0..10 {
+        let round = bank.run(sent, |(replica, _)| replica != 1);
+        bank.rival_prepares(&[1, 2, 3]);
+        bank.rig.pass(ROUND_US);
+        assert!(bank.finish(round).is_empty());
+        let mut pause_us = 0;
+        sent = loop {
+            let sent = bank.rig.pass(STEP_US);
+            pause_us += STEP_US;
+            if labels(&sent).contains(&(1, "propose")) {
+                break sent;
+            }
+            assert!(pause_us <= 5 * ROUND_US);
+        };
+        longest_us = longest_us.max(pause_us);
+    }
+    assert!(longest_us > 3 * ROUND_US, "{longest_us}");
+}
+
+#[test]
 fn proposer_with_the_only_slow_disk_steps_aside_for_a_while() {
     let mut bank = owned();
     let (_, round) = unsynced(&mut bank);
