@@ -325,6 +325,12 @@ impl RetryDriver {
                 self.pass.policy.exclude_earlier_attempts();
                 return self.pass.policy.record(Attempt::Denied(Failure::DiskFull));
             }
+            // A node with an outdated ring must not end the search for the only copy of a reply.
+            Attempt::Denied(Failure::UnknownKeyspace | Failure::NotLinearizable)
+                if self.awaits_kept_reply() =>
+            {
+                return self.record(Attempt::NotReady);
+            }
             Attempt::Overloaded | Attempt::NotReady => self.refused = self.refused.saturating_add(1),
             // An update is not idempotent: a second attempt could apply an increment twice.
             Attempt::Unknown { .. } if self.kind == RetryKind::Update => self.pass.policy.stop(),

@@ -5,6 +5,7 @@ use anser_model::{Hlc, RequestId};
 
 const UNSUPPORTED: Attempt = Attempt::Denied(Failure::Declined(Objection::ExtensionUnsupported));
 const NO_ROOM: Attempt = Attempt::Denied(Failure::Declined(Objection::NoRoomForAnyAttempt));
+const NO_KEYSPACE: Attempt = Attempt::Denied(Failure::UnknownKeyspace);
 const EARLIER: ReplyConfirmation = ReplyConfirmation { hash: 1, latest: Hlc(1) };
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -33,6 +34,8 @@ fn write_in_doubt_continues_until_its_reply_is_known_or_forgotten() {
         (vec![LOST, BAD_CLOCK, DONE], "try 0, retry 1, wait, restamp, retry 1, done"),
         (vec![LOST, NO_ROOM], "try 0, retry 1, failed"),
         (vec![LOST, TOO_OLD], "try 0, retry 1, unknown"),
+        (vec![NO_KEYSPACE], "try 0, failed"),
+        (vec![LOST, NO_KEYSPACE, DONE], "try 0, retry 1, retry 2, done"),
         (vec![UNSUPPORTED, DONE], "try 0, try 0, done"),
         (vec![LOST, UNSUPPORTED, DONE], "try 0, retry 1, retry 2, done"),
     ] {
