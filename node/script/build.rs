@@ -31,7 +31,9 @@ fn run_configured() -> Result<(), Box<dyn Error>> {
 }
 
 fn compile() -> Result<(), Box<dyn Error>> {
-    let artifacts = lua_src::Build::new().try_build(lua_src::Lua51)?;
+    // A debug build would abort in Lua's API checks, which Lua's own `pcall` fails with many results. It uses
+    // the spare slots of the stack.
+    let artifacts = lua_src::Build::new().debug(false).try_build(lua_src::Lua51)?;
     println!("cargo::rustc-link-search=native={}", artifacts.lib_dir().display());
     for library in artifacts.libs() {
         // The linker reads this crate before `mlua`, and would drop the functions that it has not seen used.

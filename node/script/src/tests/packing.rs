@@ -21,6 +21,16 @@ fn any_bytes_are_unpacked_or_refused() {
 }
 
 #[test]
+fn pcall_passes_on_many_results() {
+    let mut client = Client::new(patient());
+    for call in ["pcall(unpack, {}, 1, 6000)", "xpcall(function() return unpack({}, 1, 6000) end, tostring)"]
+    {
+        let reply = client.eval(&format!("return select('#', {call})"), &[]);
+        assert_eq!(reply, client.eval("return 6001", &[]), "{call}");
+    }
+}
+
+#[test]
 fn packing_stops_at_the_limits_even_inside_pcall() {
     let mut client =
         Client::new(ScriptLimits { instructions_max: 20_000, memory_bytes_max: 2 << 20, ..patient() });
