@@ -170,7 +170,13 @@ impl PointSelection {
 
     async fn require_point(&mut self) -> Result<(), Failure> {
         let shortfall = self.shortfall().await?;
-        if self.keyspaces().iter().any(|keyspace| keyspace.restored.is_some()) {
+        let keyspaces = self.keyspaces();
+        // A repetition with `--per-key` gives such a keyspace, but would find the others already filled.
+        let needs_per_key =
+            |it: &SelectedKeyspace| it.restored.is_none() && it.has_round && it.choice.loss == Loss::Nothing;
+        if keyspaces.iter().any(|keyspace| keyspace.restored.is_some())
+            && !keyspaces.iter().any(needs_per_key)
+        {
             return Ok(());
         }
         Err(shortfall.unwrap_or_else(|| Failure::usage("the point has no keyspace")))

@@ -116,6 +116,18 @@ async fn unfinished_keyspace_blocks_no_other() {
 }
 
 #[tokio::test]
+async fn keyspace_that_needs_per_key_stops_the_restore_before_its_first_write() {
+    let mut history = three_rounds();
+    history.append(Exact, vec![BatchEnd]);
+    let round = history.last.progress.newest_round;
+    history.last.progress.keyspaces.push(KeyspaceProgress { round, ..KeyspaceProgress::new(KeyspaceId(2)) });
+    history.append(Round, vec![BatchEnd]);
+    let refusal = history.select(Exact, 9, false).await.map(drop).unwrap_err();
+    assert!(refusal.line.contains("keyspace db2 is not restored") && refusal.line.contains("--per-key"));
+    assert!(history.select(Round, 9, false).await.unwrap().shortfall.is_none());
+}
+
+#[tokio::test]
 async fn segment_that_cannot_be_read_is_no_damage() {
     let mut history = three_rounds();
     // This release cannot read a segment of version 2.
