@@ -288,7 +288,8 @@ fn text(report: &LossesJson) -> String {
         lines.push("a majority of the voters is down or has lost its data directory".to_owned());
     }
     if !given_up.is_empty() {
-        lines.push(format!("abandoned permanently: {}", given_up.join(", ")));
+        let action = if *accepted { "abandoned" } else { "would be abandoned" };
+        lines.push(format!("{action} permanently: {}", given_up.join(", ")));
     }
     if !away.is_empty() {
         lines.push(format!("down, and may hold the missing data: {}", away.join(", ")));
