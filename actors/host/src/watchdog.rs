@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// Interval between checks.
 const CHECK_INTERVAL_MS: u64 = 100;
+/// An actor is reported after this many checks in a row. After a pause of the process, the first check can
+/// precede the end of an ordinary step.
+const STUCK_CHECKS: u8 = 2;
 
 /// A running watchdog. Dropping it stops the thread.
 pub struct ActorWatchdog {
@@ -26,14 +29,14 @@ impl ActorWatchdog {
         stuck: impl Fn(&ActorHandle) + Send + 'static,
     ) -> io::Result<ActorWatchdog> {
         let (stop, stopped) = channel();
-        let mut watched: Vec<(ActorHandle, Gauges, bool)> =
-            handles.into_iter().map(|handle| (handle.clone(), Gauges::new(handle.name()), false)).collect();
+        let mut watched: Vec<(ActorHandle, Gauges, u8)> =
+            handles.into_iter().map(|handle| (handle.clone(), Gauges::new(handle.name()), 0)).collect();
         let thread = Builder::new().name("watchdog".to_owned()).spawn(move || {
             while stopped.recv_timeout(Duration::from_millis(CHECK_INTERVAL_MS))
                 == Err(RecvTimeoutError::Timeout)
             {
-                for (handle, gauges, was_stuck) in &mut watched {
-                    check(handle, gauges, was_stuck, &stuck);
+                for (handle, gauges, stuck_checks) in &mut watched {
+                    check(handle, gauges, stuck_checks, &stuck);
                 }
             }
         })?;
@@ -58,12 +61,12 @@ impl Drop for ActorWatchdog {
 }
 
 /// Updates one actor's gauges, and reports it if it has become stuck.
-fn check(handle: &ActorHandle, gauges: &mut Gauges, was_stuck: &mut bool, stuck: &impl Fn(&ActorHandle)) {
+fn check(handle: &ActorHandle, gauges: &mut Gauges, stuck_checks: &mut u8, stuck: &impl Fn(&ActorHandle)) {
     let status = handle.status();
     gauges.set(status.mailbox_depth, status.up && !status.stuck);
-    if status.stuck && !*was_stuck {
+    *stuck_checks = if status.stuck { stuck_checks.saturating_add(1) } else { 0 };
+    if *stuck_checks == STUCK_CHECKS {
         tracing::error!(actor = handle.name(), slot = handle.slot(), "an actor is stuck in a step");
         stuck(handle);
     }
-    *was_stuck = status.stuck;
 }
