@@ -57,6 +57,7 @@ impl NetworkFacts {
                 self.cluster.set(record.cluster);
                 log_events(facts.record.as_deref(), record);
                 messages::log_members(facts.record.as_deref(), record);
+                facts.peer_versions.retain(|node, _| !record.has_removed(node));
                 facts.record = Some(record.clone());
                 facts.track_dead_members(Instant::now());
             }
