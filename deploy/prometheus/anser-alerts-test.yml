@@ -335,6 +335,21 @@ tests:
               what_to_do: "At the limit, the node refuses all new Redis clients. `CLIENT LIST` on an open connection shows the addresses of the others. Restart a client that leaks connections, set `[redis] idle_timeout`, or raise the limit."
       - {eval_time: 30m, alertname: AnserRedisConnectionLimit}
 
+  - name: an HTTP client that is refused at the connection limit alerts for a while
+    interval: 1m
+    input_series:
+      - {series: 'anser_api_connections_rejected_total{job="anser", instance="n1"}', values: '0x5 3x30'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: AnserHttpConnectionLimit}
+      - eval_time: 8m
+        alertname: AnserHttpConnectionLimit
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: anser, instance: n1}
+            exp_annotations:
+              summary: "n1 has refused HTTP clients at its limit, `[api] max_connections`"
+              what_to_do: "At the limit, the node refuses all new clients of the HTTP API. Restart a client that leaks connections, or raise the limit."
+      - {eval_time: 30m, alertname: AnserHttpConnectionLimit}
+
   - name: a refused command and a nearly full collection alert, and a probe does not
     interval: 1m
     input_series:

@@ -446,6 +446,13 @@ groups:
           summary: "{{ $labels.instance }} has refused Redis clients at its limit, `[redis] max_connections`"
           what_to_do: "At the limit, the node refuses all new Redis clients. `CLIENT LIST` on an open connection shows the addresses of the others. Restart a client that leaks connections, set `[redis] idle_timeout`, or raise the limit."
 
+      - alert: AnserHttpConnectionLimit
+        expr: increase(anser_api_connections_rejected_total{job="anser"}[15m]) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} has refused HTTP clients at its limit, `[api] max_connections`"
+          what_to_do: "At the limit, the node refuses all new clients of the HTTP API. Restart a client that leaks connections, or raise the limit."
+
       - alert: AnserRedisCommandsRefused
         expr: increase(anser_redis_refusals_total{job="anser", reason!~"probe|unavailable|disk_full"}[15m]) > 0
         labels: {severity: ticket}
