@@ -53,7 +53,7 @@ def measure(cluster: servers.Cluster, idle: float, name: str, count: int) -> tup
     started = time.monotonic()
     seconds = asyncio.run(add_bulk(url, name, count))
     for _ in range(SETTLE_TRIES_MAX):
-        if idle_cores(cluster) <= idle + SETTLED_CORES:
+        if idle_cores(cluster.cpu_ms) <= idle + SETTLED_CORES:
             break
     idle_ms = 1000 * idle * (time.monotonic() - started)
     return 1000 * seconds / count, (cluster.cpu_ms() - before_ms - idle_ms) / count
@@ -67,7 +67,7 @@ def main() -> None:
     print_row("per job", COLUMNS)
     with servers.anser(options.anser.resolve()) as cluster:
         time.sleep(SETTLE_S)
-        idle = idle_cores(cluster)
+        idle = idle_cores(cluster.cpu_ms)
         first: list[float] = []
         for count in options.jobs:
             turns = [measure(cluster, idle, f"{count}-{turn}", count) for turn in range(options.turns)]
