@@ -8,7 +8,7 @@
 use super::Store;
 use super::delivery::StoreDelivery;
 use super::persistence::{ClientPresence, DELAY_WAIT_MAX};
-use super::slowness::{SLOW_WRITE_MIN, may_run_late, slow_attempt_time};
+use super::slowness::{SLOW_WRITE_MIN, accumulates, may_run_late, slow_attempt_time};
 use anser_proto::Tick;
 use anser_proto::client::ClientRequest;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -133,7 +133,9 @@ impl Doubt {
         let may_continue = match delivery.presence() {
             ClientPresence::Unknown => false,
             ClientPresence::Connected => execute.request.commands.iter().all(may_run_late),
-            ClientPresence::Waiting => true,
+            ClientPresence::Waiting => {
+                execute.request.transaction().is_some() || !execute.request.commands.iter().any(accumulates)
+            }
         };
         if elapsed >= DELAY_WAIT_MAX || !may_continue {
             return false;

@@ -13,7 +13,9 @@ use super::delivery::transfer_time;
 use super::{Keyspace, Store, WriteKind};
 use anser_model::Key;
 use anser_model::state::register::CROWDED_SILENCE_MS;
-use anser_model::types::operation::{Command, SortedSetCommand, TransactionCommand};
+use anser_model::types::operation::{
+    Command, MapCommand, SortedSetCommand, StringCommand, TransactionCommand,
+};
 use anser_proto::drivers::transaction::Part;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -80,6 +82,18 @@ pub(crate) fn may_run_late(command: &Command) -> bool {
     command.is_read()
         || WriteKind::of(command) != WriteKind::Other
         || matches!(command, Command::SortedSet(SortedSetCommand::Add { .. }) | Command::Transaction(_))
+}
+
+/// Whether a command adds to a number or a string. A library that times out may send it again, and nothing
+/// would show that it has counted twice. An error in time is therefore better than a late reply.
+pub(super) fn accumulates(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::String(
+            StringCommand::Increment(_) | StringCommand::IncrementDecimal(_) | StringCommand::Append(_)
+        ) | Command::Map(MapCommand::Increment { .. } | MapCommand::IncrementDecimal { .. })
+            | Command::SortedSet(SortedSetCommand::Increment { .. })
+    )
 }
 
 /// The time for the next attempt, after one with the `last` time has run out of it.

@@ -37,6 +37,19 @@ fn writes_outwait_slow_replicas_and_run_once() {
 }
 
 #[test]
+fn increment_fails_before_its_library_would_send_it_again() {
+    for line in ["INCR count", "HINCRBY counts field 1", "ZINCRBY scores 1 member", "APPEND log line"] {
+        run(async |client, _, _| {
+            client.run(HANDSHAKE).await;
+            slow_down(client, 5);
+            let sent = Instant::now();
+            assert!(client.run(line).await.is_error(), "{line}");
+            assert!(sent.elapsed() < Duration::from_secs(5), "{line}");
+        });
+    }
+}
+
+#[test]
 fn attempts_grow_until_they_suffice() {
     run(async |worker, _, _| {
         slow_down(worker, 20);
@@ -163,7 +176,7 @@ fn absent_majority_fails_a_write_at_the_usual_time_although_writes_were_slow() {
         run(async |worker, _, _| {
             worker.run(HANDSHAKE).await;
             slow_down(worker, 3);
-            assert_eq!(worker.run("INCR count").await, Frame::Integer(1));
+            assert_eq!(worker.run("SET slow write").await, Frame::OK);
             slow_down(worker, 5);
             worker.fake.are_replicas_up.set(false);
             let sent = Instant::now();
