@@ -27,7 +27,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 /// Log filters name this target.
 const LOG_TARGET: &str = "anser_gateway::listener";
 /// The time for running commands to be answered at shutdown.
-const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2200);
 /// The part of that time in which the commands run, and the gateway asks for the results of those in doubt.
 /// In the rest, it reports the remaining ones as unknown.
 const ASKING_TIMEOUT: Duration = Duration::from_secs(2);
@@ -52,7 +52,7 @@ impl SharedRedis {
 }
 
 /// Serves one thread's connections on the current `LocalSet` until `shutdown` completes. It then starts no
-/// further command, and returns when the running ones are answered, or after 2.5 s.
+/// further command, and returns when the running ones are answered, or after 2.2 s.
 ///
 /// The first thread has the `listener`. All threads must shut down together.
 pub async fn serve(
