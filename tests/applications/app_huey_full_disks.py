@@ -1,4 +1,7 @@
-"""Huey runs its delayed tasks, retries and successors while the disks of the majority are nearly full."""
+"""Huey runs its delayed tasks, retries and successors while the disks of the majority are nearly full.
+
+It compresses its tasks, so the node cannot read their IDs.
+"""
 
 from pathlib import Path
 
@@ -7,7 +10,7 @@ from huey import RedisHuey
 import full_disks
 import harness
 
-huey = RedisHuey(url=harness.url())
+huey = RedisHuey(url=harness.url(), compression=True)
 JOBS = range(20)
 
 

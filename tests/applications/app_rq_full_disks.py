@@ -1,4 +1,4 @@
-"""RQ's worker keeps running, and loses no job, while the disks of the majority are full for a while."""
+"""RQ's worker keeps running, and fails no job, while the disks of the majority are full for a while."""
 
 import time
 
@@ -10,12 +10,6 @@ JOBS = range(80)
 FULL_S = 30
 
 
-def has_ended() -> bool:
-    # A job that was running cannot store its result, so RQ records its failure.
-    failed = queue.failed_job_registry.get_job_ids()
-    return set(harness.completed() + failed) == set(map(str, JOBS))
-
-
 def check() -> None:
     enqueue(JOBS)
     # With several queues, RQ pops a job instead of moving it.
@@ -25,6 +19,6 @@ def check() -> None:
             time.sleep(FULL_S)
             assert worker.poll() is None, "the worker has exited"
             assert len(harness.completed()) < len(JOBS), "the worker has drained its queue"
-        harness.wait_for("every job has run or failed", has_ended)
+        harness.wait_completed(JOBS)
         assert worker.poll() is None, "the worker has exited"
-    assert queue.failed_job_registry.count <= 1
+    assert queue.failed_job_registry.count == 0

@@ -165,6 +165,7 @@ impl<'a> OutageWait<'a> {
             return false;
         }
         if session.outlasts_client(sequel) {
+            session.record_outlasting_write();
             sleep(PAUSE).await;
             return true;
         }

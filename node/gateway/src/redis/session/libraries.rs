@@ -10,9 +10,21 @@ use anser_resp::Action;
 /// The starts of all keys of RQ, and of Huey.
 const RQ_PREFIX: &[u8] = b"rq:";
 const HUEY_PREFIX: &[u8] = b"huey.";
+/// The starts of the hashes of RQ's workers and jobs, and the field with a job's latest sign of life.
+const RQ_WORKER: &[u8] = b"rq:worker:";
+const RQ_JOB: &[u8] = b"rq:job:";
+const RQ_HEARTBEAT: &[u8] = b"last_heartbeat";
+/// The start of the locks of RQ's clean-ups, and a part of the keys with which they mark abandoned jobs.
+const RQ_CLEAN_UP_LOCK: &[u8] = b"rq:clean_";
+const RQ_CLEAN_UP_MARK: &[u8] = b":intermediate:first_seen:";
 /// The starts of Huey's queues, and of its sets of delayed tasks.
 const HUEY_QUEUE: &[u8] = b"huey.redis.";
 const HUEY_SCHEDULE: &[u8] = b"huey.schedule.";
+/// The starts of the names of a chord's entries, and of the entry that revokes a task.
+const HUEY_CHORD: &[u8] = b"chord:";
+const HUEY_REVOCATION: &[u8] = b"r:";
+/// Parts of the names of Huey's locks, and of its rate limits.
+const HUEY_GUARDS: [&[u8]; 2] = [b".lock.", b".rl."];
 /// The lengths of the groups of hexadecimal digits in a UUID, and its length with their hyphens.
 const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 const UUID_BYTES: usize = 36;
@@ -28,6 +40,9 @@ const CELERY_MESSAGE_PROPERTY: &[u8] = br#""delivery_tag""#;
 /// The starts of the keys of Celery's results, and of its chords.
 const CELERY_RESULT: &[u8] = b"celery-task-meta-";
 const CELERY_CHORD: &[u8] = b"celery-taskset-meta-";
+/// The start of the sets that bind Celery's queues to its exchanges, and the lock of its clean-up.
+const CELERY_BINDING: &[u8] = b"_kombu.binding";
+const CELERY_LOCK: &[u8] = b"unacked_mutex";
 /// The start of Celery's message, and two of its headers.
 const CELERY_MESSAGE_START: &[u8] = br#"{"body": "#;
 const CELERY_RETRIES: &[u8] = br#""retries": "#;
@@ -38,9 +53,25 @@ pub(super) fn is_rq_key(key: &Key) -> bool {
     key.as_bytes().starts_with(RQ_PREFIX)
 }
 
+/// Whether RQ records that a job has returned. It fails the job if that write fails.
+pub(super) fn ends_rq_job(key: &Key, command: &Command) -> bool {
+    let Command::Map(MapCommand::Set(fields)) = command else { return false };
+    key.as_bytes().starts_with(RQ_JOB) && only(fields).is_some_and(|(field, _)| field == RQ_HEARTBEAT)
+}
+
+/// Whether a key describes a worker of RQ. The transactions that record a job's start and result write it.
+pub(crate) fn is_rq_worker_key(key: &Key) -> bool {
+    key.as_bytes().starts_with(RQ_WORKER)
+}
+
 /// Whether a key belongs to RQ or Huey, whose workers store the outcome of a job with plain writes.
 pub(super) fn is_worker_key(key: &Key) -> bool {
-    is_rq_key(key) || key.as_bytes().starts_with(HUEY_PREFIX)
+    is_rq_key(key) || is_huey_key(key)
+}
+
+/// Whether a key belongs to Huey.
+pub(super) fn is_huey_key(key: &Key) -> bool {
+    key.as_bytes().starts_with(HUEY_PREFIX)
 }
 
 /// Whether a key is a queue of Huey. With priorities, that is a sorted set.
@@ -61,21 +92,56 @@ pub(super) fn huey_task_ids(task: &[u8]) -> impl Iterator<Item = u128> {
     })
 }
 
-/// The ID of the task that a command adds to a queue or schedule of Huey, or whose result it stores. A
-/// chord counts as a task.
-pub(super) fn stored_huey_task(key: &Key, command: &Command) -> Option<u128> {
-    if !key.as_bytes().starts_with(HUEY_PREFIX) {
-        return None;
-    }
+/// The task that a command adds to a queue of Huey.
+pub(super) fn pushed_huey_task<'a>(key: &Key, command: &'a Command) -> Option<&'a [u8]> {
     let task: &[u8] = match command {
         Command::List(ListCommand::Push { items, .. }) => only(items)?,
         Command::SortedSet(SortedSetCommand::Add { members, .. }) => &only(members)?.0,
-        Command::Map(MapCommand::Set(fields)) => &only(fields)?.0,
+        _ => return None,
+    };
+    is_huey_queue(key).then_some(task)
+}
+
+/// Whether a command delays a task of Huey, or stores what looks like its result.
+pub(super) fn stores_huey_outcome(key: &Key, command: &Command) -> bool {
+    if !is_huey_key(key) {
+        return false;
+    }
+    let name: &[u8] = match command {
+        Command::SortedSet(SortedSetCommand::Add { members, .. }) => {
+            return is_huey_schedule(key) && members.len() == 1;
+        }
+        Command::Map(MapCommand::Set(fields)) => only(fields).map_or(&[], |(field, _)| field),
         Command::Map(MapCommand::Increment { field, .. }) => field,
-        // With expiring results, each has a key of its own.
+        Command::String(_) if command.stores_data() => huey_entry_name(key),
+        _ => return false,
+    };
+    name.starts_with(HUEY_CHORD) || (name.len() == UUID_BYTES && huey_task_ids(name).next().is_some())
+}
+
+/// Whether a command writes a lock or a rate limit of Huey. Its task fails without running otherwise.
+pub(super) fn guards_huey_task(key: &Key, command: &Command) -> bool {
+    let name: &[u8] = match command {
+        Command::Map(MapCommand::Set(fields)) => only(fields).map_or(&[], |(field, _)| field),
+        Command::Map(MapCommand::SetIfAbsent { field, .. } | MapCommand::Increment { field, .. }) => field,
         _ => key.as_bytes(),
     };
-    huey_task_ids(task).next()
+    is_huey_key(key) && !is_huey_queue(key) && HUEY_GUARDS.iter().any(|part| contains(name, part))
+}
+
+/// Whether a command deletes the revocation of a task of Huey. A worker does that after each run of a task.
+pub(super) fn deletes_huey_revocation(key: &Key, command: &Command) -> bool {
+    let name: &[u8] = match command {
+        Command::Map(MapCommand::Remove(fields)) => only(fields).map_or(&[], |field| field),
+        Command::Key(KeyCommand::Delete) => huey_entry_name(key),
+        _ => return false,
+    };
+    is_huey_key(key) && name.starts_with(HUEY_REVOCATION)
+}
+
+/// With expiring results, each entry of Huey's hashes is a key of its own, which ends with the entry's name.
+fn huey_entry_name(key: &Key) -> &[u8] {
+    key.as_bytes().rsplit(|byte| *byte == b'.').next().unwrap_or_default()
 }
 
 /// Whether a key holds the delayed tasks of Huey.
@@ -161,7 +227,16 @@ pub(crate) fn is_celery_result(key: &Key) -> bool {
     key.as_bytes().starts_with(CELERY_RESULT)
 }
 
-/// Whether a key belongs to a chord of Celery. Only a worker runs a script on it.
+/// Whether a key is a small one that Celery or RQ writes on a new connection: a queue's binding, or the lock
+/// of a clean-up. A worker exits if that fails, and a task drops its successor.
+pub(crate) fn is_bookkeeping(key: &Key) -> bool {
+    let name = key.as_bytes();
+    let is_of_rq =
+        || name.starts_with(RQ_CLEAN_UP_LOCK) || (is_rq_key(key) && contains(name, RQ_CLEAN_UP_MARK));
+    name.starts_with(CELERY_BINDING) || name == CELERY_LOCK || is_of_rq()
+}
+
+/// Whether a key belongs to a chord of Celery. Only a worker runs a script or a transaction on it.
 pub(crate) fn is_celery_chord(key: &Key) -> bool {
     key.as_bytes().starts_with(CELERY_CHORD)
 }

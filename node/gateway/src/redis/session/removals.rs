@@ -8,8 +8,8 @@
 
 use super::Session;
 use super::libraries::{
-    buries_sidekiq_job, continues_celery_task, counts_sidekiq_dead_set, pushed_sidekiq_end,
-    retries_sidekiq_job,
+    buries_sidekiq_job, continues_celery_task, counts_sidekiq_dead_set, ends_rq_job, guards_huey_task,
+    is_bookkeeping, is_rq_worker_key, pushed_sidekiq_end, retries_sidekiq_job, stores_huey_outcome,
 };
 use crate::store::WriteKind;
 use anser_model::Key;
@@ -36,6 +36,10 @@ pub(crate) struct SessionRemovals {
     pub(crate) waiting_writes: Cell<usize>,
     /// Whether one of those has [outlasted its client](Session::outlasts_client).
     pub(crate) has_outlasted_client: Cell<bool>,
+    /// Whether it has asked for tasks, as only [Huey's consumers](super::held_tasks) do.
+    pub(super) has_taken_huey_tasks: Cell<bool>,
+    /// When it last seemed to finish a task of Huey.
+    pub(super) huey_task_ended_at: Cell<Option<Instant>>,
     /// The number of [`JobWrite`]s.
     job_writes: Cell<usize>,
 }
@@ -58,14 +62,14 @@ pub(crate) enum Sequel {
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
     DueJob,
-    /// Sidekiq stores a job that is due, has failed, is dead or was interrupted, or Huey writes for a task
-    /// that it [holds](super::held_tasks). That is a move too, and no later write of the application
-    /// depends on its order.
+    /// Sidekiq stores a job that is due, has failed, is dead or was interrupted, or Huey stores a task that
+    /// it [holds](super::held_tasks), or its result. That is a move too, and no later write of the
+    /// application depends on its order.
     ReturnedJob,
     /// It may replace data, so its client must be known to wait.
     Block,
     /// The block with which Celery records a job that it has popped on another connection, or the push of
-    /// that job's retry or successor.
+    /// that job's retry, successor or chord. Also RQ's record that a job has returned.
     JobRecord,
 }
 
@@ -160,12 +164,17 @@ impl Session {
             Some(End::Front) => follows && self.removals.holds_due_job.get(),
             // The producers of some other libraries push there too.
             Some(End::Back) => self.has_host_popped(),
-            None => retries_sidekiq_job(key, command) || self.stores_held_task(key, command),
+            None => {
+                retries_sidekiq_job(key, command)
+                    || stores_huey_outcome(key, command)
+                    || self.pushes_held_task(key, command)
+            }
         };
         if commands.iter().all(returns_job) || buries_sidekiq_job(key, commands) {
             return Sequel::ReturnedJob;
         }
-        if commands.iter().all(continues_celery_task) {
+        let continues_job = |command| continues_celery_task(command) || ends_rq_job(key, command);
+        if commands.iter().all(continues_job) || self.may_start_chord_in_task(key) {
             return Sequel::JobRecord;
         }
         if !follows {
@@ -186,22 +195,37 @@ impl Session {
         }
     }
 
+    /// Whether a worker could exit or fail its job without a write, which then counts as a move.
+    pub(super) fn supports_worker(&self, key: &Key, commands: &[Command]) -> bool {
+        let mut additions = commands.iter().filter(|command| command.stores_data()).peekable();
+        let is_of_job = |command| {
+            ends_rq_job(key, command) || guards_huey_task(key, command) || stores_huey_outcome(key, command)
+        };
+        additions.peek().is_some()
+            && (self.writes_as_huey_consumer(key)
+                || is_bookkeeping(key)
+                || (is_rq_worker_key(key) && !self.is_rq_worker())
+                || additions.all(is_of_job))
+    }
+
     /// Whether Sidekiq may be about to bury a job after this read. It drops the job if the read fails.
     pub(crate) fn precedes_burial(&self, key: &Key, commands: &[Command]) -> bool {
         counts_sidekiq_dead_set(key, commands) && self.has_host_popped()
     }
 
     /// Whether a write continues if its client leaves. Sidekiq gives up after 5 s, and drops the job. The
-    /// connections of such clients must leave room for others. Records it if the client has left.
+    /// connections of such clients must leave room for others.
     pub(crate) fn outlasts_client(&self, sequel: Sequel) -> bool {
         let connections_max = self.store().config().connections_max;
         let spare_connections = connections_max / SPARE_CONNECTIONS_PARTS;
-        let outlasts = sequel == Sequel::ReturnedJob
-            && self.service.clients.count() + spare_connections < connections_max;
-        if outlasts && self.parted.is_cancelled() {
+        sequel == Sequel::ReturnedJob && self.service.clients.count() + spare_connections < connections_max
+    }
+
+    /// Records that a write which [outlasts its client](Session::outlasts_client) continues.
+    pub(crate) fn record_outlasting_write(&self) {
+        if self.parted.is_cancelled() {
             self.removals.has_outlasted_client.set(true);
         }
-        outlasts
     }
 
     /// Marks a write that may remove or store a job, until the result is dropped.

@@ -1,6 +1,6 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
-use super::libraries::{is_huey_queue, is_worker_key};
+use super::libraries::{deletes_huey_revocation, is_huey_queue, is_worker_key};
 use super::removals::{Sequel, is_push, takes_job};
 use super::workers::is_safe_to_resend;
 use super::{Session, unexpected_reply};
@@ -33,7 +33,11 @@ struct AllowedRequest {
     takes_job: bool,
     /// Whether that is a task of Huey.
     takes_task: bool,
+    /// Whether it is linearizable, and [deletes a revocation](deletes_huey_revocation).
+    deletes_revocation: bool,
     sequel: Sequel,
+    /// Whether it passes a quota, and may use the room for moves on nearly full disks.
+    is_move: bool,
     pushes_due_job: bool,
     /// Whether it is a linearizable write of RQ or Huey, from the host of a worker.
     is_worker_write: bool,
@@ -98,7 +102,7 @@ impl Session {
     ) -> Option<SentRequest> {
         let request = self.allow(key, commands, start_by, time.instant).ok()?;
         // A move or a kept reply needs its extension from the first attempt on.
-        let needs_extension = request.sequel.is_move() || request.is_worker_write;
+        let needs_extension = request.is_move || request.is_worker_write;
         if needs_extension || (request.is_write && self.store().may_have_abandoned_writes()) {
             return None;
         }
@@ -142,7 +146,11 @@ impl Session {
 
     /// Whether the gateway goes on asking for the kept reply of a write in doubt.
     fn is_reply_awaited(&self, sequel: Sequel) -> bool {
-        !self.parted.is_cancelled() || self.outlasts_client(sequel)
+        if self.outlasts_client(sequel) {
+            self.record_outlasting_write();
+            return true;
+        }
+        !self.parted.is_cancelled()
     }
 
     /// Adds what the connection knows to the limits of a request.
@@ -171,7 +179,7 @@ impl Session {
             is_patient: persistence.is_patient
                 || is_of_worker
                 || (request.sequel != Sequel::Nothing && self.is_known_connected()),
-            is_move: persistence.is_move || request.sequel.is_move(),
+            is_move: persistence.is_move || request.is_move,
             ..persistence
         }
     }
@@ -199,6 +207,9 @@ impl Session {
         let takes_job = is_linearizable_write && commands.iter().any(takes_job);
         let sequel =
             if is_linearizable_write { self.sequel_of(key, commands, start_by) } else { Sequel::Nothing };
+        let is_move = sequel.is_move() || (is_linearizable_write && self.supports_worker(key, commands));
+        let deletes_revocation =
+            is_linearizable_write && matches!(commands, [command] if deletes_huey_revocation(key, command));
         let is_worker_write = is_linearizable_write && is_worker_key(key) && self.is_on_worker_host();
         Ok(AllowedRequest {
             caller,
@@ -210,7 +221,9 @@ impl Session {
             is_bulk,
             takes_job,
             takes_task: takes_job && is_huey_queue(key),
+            deletes_revocation,
             sequel,
+            is_move,
             pushes_due_job: sequel == Sequel::DueJob && commands.iter().any(is_push),
             is_worker_write,
         })
@@ -251,6 +264,9 @@ impl Session {
                 }
                 if request.takes_task {
                     self.record_popped_task(&executed.replies);
+                }
+                if request.deletes_revocation {
+                    self.record_deleted_revocation(&executed.replies);
                 }
                 if request.pushes_due_job {
                     self.record_queued_job();

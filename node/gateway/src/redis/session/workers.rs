@@ -7,7 +7,7 @@
 //!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
-use super::libraries::{is_rq_key, is_worker_key};
+use super::libraries::{is_celery_chord, is_rq_key, is_worker_key};
 use super::{RedisService, Session};
 use crate::lock::lock;
 use crate::store::{DELAY_WAIT_MAX, NodeHealth};
@@ -68,6 +68,10 @@ impl HostState {
             rq_jobs: 0,
             remembered_until: Instant::now(),
         }
+    }
+
+    fn is_remembered(&self) -> bool {
+        self.connections > 0 || Instant::now() < self.remembered_until
     }
 
     fn holds_job(&self) -> bool {
@@ -274,6 +278,16 @@ impl Session {
                 .any(|((address, _), state)| *address == own_address && state.holds_job())
     }
 
+    /// Whether a running task of Celery may be the writer of a chord's key. A producer sends the same write.
+    /// Celery's results may be in another keyspace than its queues.
+    pub(crate) fn may_start_chord_in_task(&self, key: &Key) -> bool {
+        let own_address = self.client.address.ip();
+        is_celery_chord(key)
+            && lock(&self.service.workers.states)
+                .iter()
+                .any(|((address, _), state)| *address == own_address && state.is_remembered())
+    }
+
     /// Whether the connection's latest blocking pop or move has returned a job.
     pub(crate) fn has_taken_job(&self) -> bool {
         self.worker.blocked.borrow().as_ref().is_some_and(|blocked| blocked.has_job)
@@ -322,9 +336,7 @@ impl Session {
 
     /// Whether the client may be a part of a worker.
     pub(crate) fn is_on_worker_host(&self) -> bool {
-        let is_remembered =
-            |state: &mut HostState| state.connections > 0 || Instant::now() < state.remembered_until;
-        self.with_host_state(is_remembered).unwrap_or(false)
+        self.with_host_state(|state| state.is_remembered()).unwrap_or(false)
     }
 
     /// Whether a temporary error could end a worker that does not wait any longer. The connection should then

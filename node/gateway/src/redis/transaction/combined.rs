@@ -348,7 +348,7 @@ async fn evaluate(
     if purpose == Purpose::Rehearsal {
         fork.limit_edits(plan.session.certain_edit_limits());
     }
-    let before = (purpose == Purpose::Move).then(|| Box::new(fork.clone()));
+    let before = (purpose == Purpose::Move && !plan.supports_worker()).then(|| Box::new(fork.clone()));
     let result = run(plan, &mut fork).await;
     let unlisted = fork.unlisted();
     // Even a failure may follow from an incomplete listing.

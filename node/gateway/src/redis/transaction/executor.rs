@@ -87,7 +87,8 @@ impl Block<'_> {
             }
             let lacks_room =
                 matches!(&ending, Err(Frame::Error(error)) if error.class == ErrorClass::DiskFull);
-            let is_result = || is_one_request && keys.iter().all(is_celery_result);
+            let is_of_task = |key| is_celery_result(key) || self.session.may_start_chord_in_task(key);
+            let is_result = || is_one_request && keys.iter().all(is_of_task);
             if lacks_room && is_result() && Box::pin(room_wait.pause_for_outcome()).await.is_some() {
                 continue;
             }

@@ -11,6 +11,7 @@ use super::room_wait::RoomWait;
 use crate::config::Multi;
 use crate::redis::outages::OutageWait;
 use crate::redis::session::Session;
+use crate::redis::session::libraries::{is_celery_chord, is_rq_worker_key};
 use crate::redis::session::removals::Sequel;
 use crate::redis::session::workers::WorkerScope;
 use crate::store::{BULK_TIMEOUT, StoreError};
@@ -97,7 +98,7 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
         }
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
         let lacks_room = matches!(&result, Err(Failure::Store(error)) if error.is_refused_addition());
-        if lacks_room && (sequel == Sequel::JobRecord || (may_restart && plan.session.is_rq_worker())) {
+        if lacks_room && (sequel == Sequel::JobRecord || (may_restart && is_of_worker(plan))) {
             if room_wait.pause().await.is_none() {
                 return result;
             }
@@ -120,6 +121,14 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
         plan.start_by = now + store.config().wait_max + allowance;
         plan.overdue_since = Some(began);
     }
+}
+
+/// Whether a worker has sent the block, and would exit or fail its job after an error. RQ runs each job in a
+/// process with connections of its own.
+fn is_of_worker(plan: &Plan<'_>) -> bool {
+    let is_marked = |key: Key| is_rq_worker_key(&key) || is_celery_chord(&key);
+    let mut keys = plan.items.iter().flat_map(Item::keys);
+    plan.session.is_rq_worker() || (plan.session.is_known_waiting() && keys.any(is_marked))
 }
 
 /// Whether a block continues its wait although the node has stalled meanwhile. The record of a job does,

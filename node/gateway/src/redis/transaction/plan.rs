@@ -9,6 +9,7 @@ use crate::cause::Cause;
 use crate::redis::batches::LOCK_WAIT;
 use crate::redis::commit_hold::CommitHold;
 use crate::redis::outcome::frame_bytes;
+use crate::redis::session::libraries::{is_bookkeeping, is_rq_worker_key};
 use crate::redis::session::{Session, Watched, unexpected_reply};
 use crate::store::StoreError;
 use crate::time_slice::TimeSlice;
@@ -209,6 +210,15 @@ impl<'a> Plan<'a> {
     pub(super) fn declared_keys(&self) -> Vec<Key> {
         let named = self.items.iter().flat_map(Item::keys).chain(self.watched.keys().cloned());
         Vec::from_iter(BTreeSet::from_iter(named))
+    }
+
+    /// Whether it counts as a move although it adds data. Celery binds a queue before it pushes a successor.
+    /// RQ's process for a job records that job, and its worker would kill it for a long wait. A connection
+    /// that has blocked for jobs does wait, so its worker starts no further one.
+    pub(super) fn supports_worker(&self) -> bool {
+        let keys = self.declared_keys();
+        let is_all_bookkeeping = !keys.is_empty() && keys.iter().all(is_bookkeeping);
+        is_all_bookkeeping || (!self.session.is_rq_worker() && keys.iter().any(is_rq_worker_key))
     }
 
     /// Checks that a script may use a key that no item names.

@@ -1,4 +1,4 @@
-//! Nearly full disks, or a quota, make Huey and Celery drop no task that they have received.
+//! Nearly full disks, or a quota, make Huey, Celery and RQ drop no task that they have received.
 
 use super::super::eval;
 use super::super::threads::{Fault, run_with_faults};
@@ -21,21 +21,27 @@ fn run_with_disks(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Cell
     });
 }
 
-/// A task of Huey, with one of ten IDs.
-fn task(number: u8) -> String {
-    format!("header-1b4e28ba-2fa1-41d2-883f-0016d3cca42{number}-body")
+/// One of ten IDs of Huey's tasks.
+fn task_id(number: u8) -> String {
+    format!("1b4e28ba-2fa1-41d2-883f-0016d3cca42{number}")
 }
 
-/// Sends each write, with its task in place of `TASK`, and checks whether it succeeds.
+fn task(number: u8) -> String {
+    format!("header-{}-body", task_id(number))
+}
+
+/// Sends each write, with its task in place of `TASK` and that task's ID in place of `ID`. Checks whether it
+/// succeeds.
 async fn check_writes(client: &mut Client<'_>, writes: &[(&str, u8, bool)]) {
     for (write, number, succeeds) in writes {
-        let reply = client.run(&write.replace("TASK", &format!("new-{}", task(*number)))).await;
-        assert!(if *succeeds { !reply.is_error() } else { is_error(&reply, "OOM") }, "{write} {number}");
+        let line = write.replace("TASK", &format!("new-{}", task(*number))).replace("ID", &task_id(*number));
+        let reply = client.run(&line).await;
+        assert!(if *succeeds { !reply.is_error() } else { is_error(&reply, "OOM") }, "{line}: {reply:?}");
     }
 }
 
 #[test]
-fn huey_queues_only_its_due_tasks() {
+fn huey_queues_its_due_tasks_on_any_connection() {
     run_with_disks(async |scheduler, pooled, is_full| {
         scheduler.run(&format!("ZADD huey.schedule.app 1 {} 2 {} 20 {}", task(1), task(2), task(3))).await;
         is_full.set(true);
@@ -48,11 +54,12 @@ fn huey_queues_only_its_due_tasks() {
             ("ZADD huey.redis.ranked 0 TASK", 2, true),
         ];
         check_writes(pooled, &writes).await;
+        check_writes(scheduler, &[("LPUSH huey.redis.app compressed", 0, true)]).await;
     });
 }
 
 #[test]
-fn huey_stores_the_delay_result_retry_and_successor_of_a_popped_task() {
+fn huey_queues_the_retry_and_successor_of_a_popped_task_on_any_connection() {
     for (push, pop) in [
         ("LPUSH huey.redis.app", "BRPOP huey.redis.app 1"),
         ("LPUSH huey.redis.app", "RPOP huey.redis.app"),
@@ -62,18 +69,57 @@ fn huey_stores_the_delay_result_retry_and_successor_of_a_popped_task() {
             worker.run(&format!("{push} {}{}", task(1), task(2))).await;
             is_full.set(true);
             worker.run(pop).await;
-            let writes = [
-                ("ZADD huey.schedule.app 5 TASK", 1, true),
-                ("HSET huey.results.app TASK error", 1, true),
-                (&*format!("{push} TASK"), 1, true),
-                (&*format!("{push} TASK"), 2, true),
-                (&*format!("{push} TASK"), 3, false),
-                ("HSET huey.results.app TASK error", 3, false),
-                ("HINCRBY huey.counters.app chord:TASK 1", 2, true),
-                ("SET huey.r.app.TASK result EX 60", 1, true),
-                ("SET huey.r.app.TASK result EX 60", 3, false),
-            ];
-            check_writes(pooled, &writes).await;
+            let push = format!("{push} TASK");
+            check_writes(pooled, &[(&push, 1, true), (&push, 2, true), (&push, 3, false)]).await;
+        });
+    }
+}
+
+#[test]
+fn huey_stores_the_delay_lock_and_result_of_a_task_from_another_node() {
+    run_with_disks(async |worker, _, is_full| {
+        is_full.set(true);
+        let writes = [
+            ("ZADD huey.schedule.app 5 compressed", 0, true),
+            ("HSET huey.results.app ID error", 1, true),
+            ("HSET huey.results.app chord:ID:0 result", 1, true),
+            ("HINCRBY huey.counters.app chord:ID 1", 1, true),
+            ("SET huey.r.app.ID result EX 60", 1, true),
+            ("HSETNX huey.results.app app.lock.report 1", 1, true),
+            ("SET huey.r.app.app.lock.report 1 NX", 1, true),
+            ("HINCRBY huey.counters.app app.rl.mail 1", 1, true),
+            ("HSET huey.results.app app.rl.mail.w window", 1, true),
+            ("HSET huey.results.app user:ID data", 1, false),
+            ("SET huey.r.app.user:ID data", 1, false),
+            ("HSET results ID error", 1, false),
+            ("LPUSH huey.redis.app TASK", 1, false),
+        ];
+        check_writes(worker, &writes).await;
+        let count = ["INCR huey.c.app.chord:7d3a", "EXPIRE huey.c.app.chord:7d3a 60"];
+        assert_eq!(worker.exec(count.map(request)).await, Frame::Array(vec![Frame::Integer(1); 2]));
+    });
+}
+
+#[test]
+fn consumer_of_huey_writes_any_of_its_keys_and_a_producer_does_not() {
+    let writes = ["LPUSH huey.redis.app compressed", "HSET huey.results.app custom-id result"];
+    for (evidence, is_consumer) in [
+        ("RPOP huey.redis.app", true),
+        ("HDEL huey.results.app r:ID", true),
+        ("DEL huey.r.app.r:ID", true),
+        ("HDEL huey.results.app r:revoked", false),
+        ("HDEL huey.results.app ID", false),
+        ("HDEL results r:ID", false),
+        ("RPOP other", false),
+    ] {
+        run_with_disks(async |client, producer, is_full| {
+            producer.run("HSET huey.results.app r:revoked once").await;
+            is_full.set(true);
+            check_writes(client, &[(evidence, 1, true), ("LPUSH other job", 0, false)]).await;
+            check_writes(client, &writes.map(|write| (write, 0, is_consumer))).await;
+            check_writes(producer, &writes.map(|write| (write, 0, false))).await;
+            sleep(Duration::from_secs(60)).await;
+            check_writes(client, &[(writes[0], 0, evidence == "RPOP huey.redis.app")]).await;
         });
     }
 }
@@ -109,6 +155,87 @@ fn result_of_celery_waits_for_space_and_the_group_of_a_producer_does_not() {
             let (reply, ()) = tokio::join!(worker.exec(block.map(|line| request(&line))), operator);
             assert!(if waits { !reply.is_error() } else { is_error(&reply, "OOM") }, "{reply:?}");
         });
+    }
+}
+
+/// How a write ends on disks that have room only for moves.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Ending {
+    Passes,
+    Waits,
+    IsRefused,
+}
+
+/// Sends one command, or several as a block, while the disks are full for some minutes.
+async fn ending_of(client: &mut Client<'_>, lines: &[&str], is_full: &Cell<bool>) -> Ending {
+    is_full.set(true);
+    let operator = async {
+        sleep(Duration::from_secs(200)).await;
+        is_full.set(false);
+    };
+    let write = async {
+        let reply = match lines {
+            [line] => client.run(line).await,
+            _ => client.exec(lines.iter().map(|line| request(line))).await,
+        };
+        match reply {
+            _ if is_error(&reply, "OOM") => Ending::IsRefused,
+            Frame::Error(error) => panic!("{lines:?}: {error:?}"),
+            _ if is_full.get() => Ending::Passes,
+            _ => Ending::Waits,
+        }
+    };
+    tokio::join!(write, operator).0
+}
+
+#[test]
+fn job_of_rq_completes_and_its_worker_waits_with_the_next() {
+    let record: &[&str] = &["HINCRBY rq:worker:w successful_job_count 1", "HSET rq:job:a status finished"];
+    let cases: [(&[&str], Ending); 8] = [
+        (&["HSET rq:job:a last_heartbeat now"], Ending::Passes),
+        (record, Ending::Passes),
+        (&["EXPIRE rq:worker:w 480", "HSET rq:worker:w last_heartbeat now"], Ending::Passes),
+        (&["SET rq:clean_registries:default 1 NX EX 899"], Ending::Passes),
+        (&["SET rq:clean_groups 1 NX EX 899"], Ending::Passes),
+        (&["SET rq:queue:default:intermediate:first_seen:a 1 NX EX 86400"], Ending::Passes),
+        (&["HSET rq:job:a status queued", "RPUSH rq:queue:default a"], Ending::IsRefused),
+        (&["HSET rq:job:a status queued"], Ending::IsRefused),
+    ];
+    for (lines, expected) in cases {
+        run_with_disks(async |client, _, is_full| {
+            assert_eq!(ending_of(client, lines, is_full).await, expected, "{lines:?}");
+        });
+    }
+    run_with_disks(async |worker, _, is_full| {
+        worker.run("BLPOP rq:queue:default 0.1").await;
+        assert_eq!(ending_of(worker, record, is_full).await, Ending::Waits);
+    });
+}
+
+#[test]
+fn task_of_celery_binds_its_queues_and_waits_with_its_chords() {
+    let size = "SET celery-taskset-meta-7d3a.s 2 EX 60";
+    let part = ["ZADD celery-taskset-meta-7d3a.j 0 result", "GET celery-taskset-meta-7d3a.t"];
+    let binding = ["SADD _kombu.binding.celery queue", "SADD _kombu.binding_permanent.celery queue"];
+    // The endings without a worker on the client's host, and with one.
+    let cases: [(&[&str], [Ending; 2]); 7] = [
+        (&[size], [Ending::IsRefused, Ending::Waits]),
+        (&[size, "PUBLISH celery-taskset-meta-7d3a.s 2"], [Ending::IsRefused, Ending::Waits]),
+        (&part, [Ending::Waits; 2]),
+        (&binding[..1], [Ending::Passes; 2]),
+        (&binding, [Ending::Passes; 2]),
+        (&["SET unacked_mutex token NX PX 300000"], [Ending::Passes; 2]),
+        (&[binding[0], "SADD other queue"], [Ending::IsRefused; 2]),
+    ];
+    for (lines, endings) in cases {
+        for (has_worker, expected) in [false, true].into_iter().zip(endings) {
+            run_with_disks(async |worker, task, is_full| {
+                if has_worker {
+                    worker.run("BRPOP celery 0.1").await;
+                }
+                assert_eq!(ending_of(task, lines, is_full).await, expected, "{lines:?}, {has_worker}");
+            });
+        }
     }
 }
 
