@@ -10,6 +10,12 @@ JOBS = range(80)
 FULL_S = 30
 
 
+def has_ended() -> bool:
+    failed = queue.failed_job_registry.get_job_ids()
+    assert not failed, f"these jobs have failed: {failed}"
+    return set(harness.completed()) == set(map(str, JOBS))
+
+
 def check() -> None:
     enqueue(JOBS)
     # With several queues, RQ pops a job instead of moving it.
@@ -19,6 +25,6 @@ def check() -> None:
             time.sleep(FULL_S)
             assert worker.poll() is None, "the worker has exited"
             assert len(harness.completed()) < len(JOBS), "the worker has drained its queue"
-        harness.wait_completed(JOBS)
+        harness.wait_for("every job has run", has_ended)
         assert worker.poll() is None, "the worker has exited"
     assert queue.failed_job_registry.count == 0
