@@ -1,4 +1,7 @@
-"""RQ's worker keeps running, and fails no job, while the disks of the majority are full for a while."""
+"""RQ's worker keeps running, and fails no job, while the disks of the majority are full for a while.
+
+It drains its queue if they have room for moves.
+"""
 
 import time
 
@@ -6,25 +9,30 @@ import full_disks
 import harness
 from app_rq import enqueue, queue
 
-JOBS = range(80)
+JOBS = range(60)
+LATER_JOBS = range(60, 80)
 FULL_S = 30
 
 
-def has_ended() -> bool:
+def have_run(count: int) -> bool:
     failed = queue.failed_job_registry.get_job_ids()
     assert not failed, f"these jobs have failed: {failed}"
-    return set(harness.completed()) == set(map(str, JOBS))
+    return len(set(harness.completed())) == count
 
 
 def check() -> None:
     enqueue(JOBS)
     # With several queues, RQ pops a job instead of moving it.
-    with harness.module("rq.cli", "worker", "--url", harness.url(0), "default", "other", node=0) as worker:
+    command = ["rq.cli", "worker", "--url", harness.url(0), "default", "other"]
+    with harness.module(*command, node=0) as worker:
         harness.wait_for("the worker is busy", harness.completed)
         with full_disks.majority():
             time.sleep(FULL_S)
             assert worker.poll() is None, "the worker has exited"
             assert len(harness.completed()) < len(JOBS), "the worker has drained its queue"
-        harness.wait_for("every job has run", has_ended)
+        harness.wait_for("every job has run", lambda: have_run(len(JOBS)))
         assert worker.poll() is None, "the worker has exited"
-    assert queue.failed_job_registry.count == 0
+
+    enqueue(LATER_JOBS)
+    with full_disks.majority(has_room_for_moves=True), harness.module(*command, "--with-scheduler", node=0):
+        harness.wait_for("a new worker has drained the queue", lambda: have_run(LATER_JOBS.stop))

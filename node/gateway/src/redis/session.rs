@@ -6,6 +6,7 @@
 mod abandonment;
 pub(crate) mod clients;
 mod commands;
+mod dramatiq;
 pub(crate) mod events;
 mod held_tasks;
 mod info;
@@ -40,7 +41,7 @@ use anser_quic::LogLimiter;
 use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use clients::{ClientInfo, Clients};
-use held_tasks::HeldTasks;
+use held_tasks::{HeldTasks, RecentIds};
 use key_locks::KeyLocks;
 use pubsub::PubSub;
 use removals::SessionRemovals;
@@ -68,6 +69,7 @@ pub(crate) struct SharedService {
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
     held_tasks: Arc<HeldTasks>,
+    dramatiq_workers: Arc<std::sync::Mutex<RecentIds>>,
     refusals: Arc<Refusals>,
     fallbacks: Arc<FallbackLog>,
     warnings: Arc<LogLimiter<&'static str>>,
@@ -87,6 +89,7 @@ impl SharedService {
             key_counts: Arc::default(),
             workers: Arc::default(),
             held_tasks: Arc::default(),
+            dramatiq_workers: Arc::default(),
             refusals: Arc::default(),
             fallbacks: Arc::default(),
             warnings: Arc::default(),
@@ -109,6 +112,7 @@ impl SharedService {
             key_counts: self.key_counts,
             workers: self.workers,
             held_tasks: self.held_tasks,
+            dramatiq_workers: self.dramatiq_workers,
             refusals: self.refusals,
             fallbacks: self.fallbacks,
             warnings: self.warnings,
@@ -131,6 +135,7 @@ pub(crate) struct RedisService {
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
     held_tasks: Arc<HeldTasks>,
+    dramatiq_workers: Arc<std::sync::Mutex<RecentIds>>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) fallbacks: Arc<FallbackLog>,
     /// Keyed by the message.

@@ -6,7 +6,7 @@
 //! a connection that it has just opened, so the node remembers the IDs of the tasks that it has handed over.
 
 use super::Session;
-use super::libraries::{huey_task_ids, is_huey_key, pushed_huey_task};
+use super::libraries::{is_huey_key, pushed_huey_task, uuids};
 use crate::lock::lock;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
@@ -33,20 +33,20 @@ pub(super) struct HeldTasks {
 
 /// Two generations of IDs. Each holds at most [`GENERATION_IDS`], and those of one further reply.
 #[derive(Default)]
-struct RecentIds {
+pub(super) struct RecentIds {
     current: HashSet<u128>,
     previous: HashSet<u128>,
 }
 
 impl RecentIds {
-    fn add(&mut self, ids: Vec<u128>) {
+    pub(super) fn add(&mut self, ids: Vec<u128>) {
         if self.current.len() >= GENERATION_IDS {
             self.previous = std::mem::take(&mut self.current);
         }
         self.current.extend(ids);
     }
 
-    fn contains(&self, id: u128) -> bool {
+    pub(super) fn contains(&self, id: u128) -> bool {
         self.current.contains(&id) || self.previous.contains(&id)
     }
 }
@@ -56,7 +56,7 @@ impl Session {
     pub(crate) fn record_due_tasks(&self, tasks: &[Frame]) {
         self.removals.has_taken_huey_tasks.set(true);
         let id = |task: &Frame| match task {
-            Frame::Bulk(task) => huey_task_ids(task).next(),
+            Frame::Bulk(task) => uuids(task).next(),
             _ => None,
         };
         let ids = tasks.iter().filter_map(id).collect();
@@ -73,7 +73,7 @@ impl Session {
             _ => None,
         };
         if let Some(task) = task {
-            let mut ids = huey_task_ids(task);
+            let mut ids = uuids(task);
             let own = Vec::from_iter(ids.next());
             let others = ids.collect();
             lock(&self.service.held_tasks.popped).add(own);
@@ -106,7 +106,7 @@ impl Session {
         if self.is_huey_consumer() {
             return true;
         }
-        let Some(id) = huey_task_ids(task).next() else { return false };
+        let Some(id) = uuids(task).next() else { return false };
         let HeldTasks { due, popped, successors } = &*self.service.held_tasks;
         [due, popped, successors].into_iter().any(|ids| lock(ids).contains(id))
     }

@@ -17,6 +17,8 @@ const RQ_HEARTBEAT: &[u8] = b"last_heartbeat";
 /// The start of the locks of RQ's clean-ups, and a part of the keys with which they mark abandoned jobs.
 const RQ_CLEAN_UP_LOCK: &[u8] = b"rq:clean_";
 const RQ_CLEAN_UP_MARK: &[u8] = b":intermediate:first_seen:";
+/// The start of the lock and the record of RQ's scheduler, which a worker can start.
+const RQ_SCHEDULER: &[u8] = b"rq:scheduler";
 /// The starts of Huey's queues, and of its sets of delayed tasks.
 const HUEY_QUEUE: &[u8] = b"huey.redis.";
 const HUEY_SCHEDULE: &[u8] = b"huey.schedule.";
@@ -27,7 +29,7 @@ const HUEY_REVOCATION: &[u8] = b"r:";
 const HUEY_GUARDS: [&[u8]; 2] = [b".lock.", b".rl."];
 /// The lengths of the groups of hexadecimal digits in a UUID, and its length with their hyphens.
 const UUID_GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
-const UUID_BYTES: usize = 36;
+pub(super) const UUID_BYTES: usize = 36;
 /// Sidekiq's sets of delayed, failed and dead jobs, and the start of its queues. Each may have a namespace.
 const SIDEKIQ_SCHEDULE: &[u8] = b"schedule";
 const SIDEKIQ_RETRIES: &[u8] = b"retry";
@@ -37,7 +39,7 @@ const SIDEKIQ_QUEUE: &[u8] = b"queue:";
 const SIDEKIQ_JOB_PROPERTY: &[u8] = br#""jid":""#;
 /// A property of each message of Celery. It stands behind the message's body.
 const CELERY_MESSAGE_PROPERTY: &[u8] = br#""delivery_tag""#;
-/// The starts of the keys of Celery's results, and of its chords.
+/// The starts of the keys of Celery's results, and of its chords. Each of its keys may have a prefix.
 const CELERY_RESULT: &[u8] = b"celery-task-meta-";
 const CELERY_CHORD: &[u8] = b"celery-taskset-meta-";
 /// The start of the sets that bind Celery's queues to its exchanges, and the lock of its clean-up.
@@ -70,7 +72,7 @@ pub(super) fn is_worker_key(key: &Key) -> bool {
 }
 
 /// Whether a key belongs to Huey.
-pub(super) fn is_huey_key(key: &Key) -> bool {
+pub(crate) fn is_huey_key(key: &Key) -> bool {
     key.as_bytes().starts_with(HUEY_PREFIX)
 }
 
@@ -79,10 +81,10 @@ pub(super) fn is_huey_queue(key: &Key) -> bool {
     key.as_bytes().starts_with(HUEY_QUEUE)
 }
 
-/// The UUIDs in a task of Huey. The first is its own ID, and its successors' are among the others. A
-/// compressed task shows none.
-pub(super) fn huey_task_ids(task: &[u8]) -> impl Iterator<Item = u128> {
-    task.windows(UUID_BYTES).filter_map(|text| {
+/// The UUIDs in a text. In a task of Huey, the first is its own ID, and its successors' are among the others.
+/// A compressed task shows none.
+pub(super) fn uuids(bytes: &[u8]) -> impl Iterator<Item = u128> {
+    bytes.windows(UUID_BYTES).filter_map(|text| {
         let groups = || text.split(|byte| *byte == b'-');
         if text.get(UUID_GROUPS[0]) != Some(&b'-') || !groups().map(<[u8]>::len).eq(UUID_GROUPS) {
             return None;
@@ -116,7 +118,7 @@ pub(super) fn stores_huey_outcome(key: &Key, command: &Command) -> bool {
         Command::String(_) if command.stores_data() => huey_entry_name(key),
         _ => return false,
     };
-    name.starts_with(HUEY_CHORD) || (name.len() == UUID_BYTES && huey_task_ids(name).next().is_some())
+    name.starts_with(HUEY_CHORD) || (name.len() == UUID_BYTES && uuids(name).next().is_some())
 }
 
 /// Whether a command writes a lock or a rate limit of Huey. Its task fails without running otherwise.
@@ -224,21 +226,24 @@ pub(super) fn continues_celery_task(command: &Command) -> bool {
 /// Whether a key holds the state of a task of Celery. Only a worker writes it, with a block. If that fails,
 /// the task's chord never completes.
 pub(crate) fn is_celery_result(key: &Key) -> bool {
-    key.as_bytes().starts_with(CELERY_RESULT)
+    contains(key.as_bytes(), CELERY_RESULT)
 }
 
 /// Whether a key is a small one that Celery or RQ writes on a new connection: a queue's binding, or the lock
-/// of a clean-up. A worker exits if that fails, and a task drops its successor.
+/// of a clean-up or a scheduler. A worker exits if that fails, and a task drops its successor.
 pub(crate) fn is_bookkeeping(key: &Key) -> bool {
     let name = key.as_bytes();
-    let is_of_rq =
-        || name.starts_with(RQ_CLEAN_UP_LOCK) || (is_rq_key(key) && contains(name, RQ_CLEAN_UP_MARK));
-    name.starts_with(CELERY_BINDING) || name == CELERY_LOCK || is_of_rq()
+    let is_of_rq = || {
+        name.starts_with(RQ_CLEAN_UP_LOCK)
+            || name.starts_with(RQ_SCHEDULER)
+            || (is_rq_key(key) && contains(name, RQ_CLEAN_UP_MARK))
+    };
+    contains(name, CELERY_BINDING) || name.ends_with(CELERY_LOCK) || is_of_rq()
 }
 
 /// Whether a key belongs to a chord of Celery. Only a worker runs a script or a transaction on it.
 pub(crate) fn is_celery_chord(key: &Key) -> bool {
-    key.as_bytes().starts_with(CELERY_CHORD)
+    contains(key.as_bytes(), CELERY_CHORD)
 }
 
 fn only<T>(elements: &[T]) -> Option<&T> {
@@ -250,6 +255,6 @@ fn byte_after(text: &[u8], part: &[u8]) -> Option<u8> {
     text.windows(part.len() + 1).rev().find(|window| window.starts_with(part))?.last().copied()
 }
 
-fn contains(text: &[u8], part: &[u8]) -> bool {
+pub(super) fn contains(text: &[u8], part: &[u8]) -> bool {
     text.windows(part.len()).rev().any(|window| window == part)
 }

@@ -7,6 +7,7 @@
 //! take effect twice.
 
 use super::Session;
+use super::dramatiq::advances_barrier;
 use super::libraries::{
     buries_sidekiq_job, continues_celery_task, counts_sidekiq_dead_set, ends_rq_job, guards_huey_task,
     is_bookkeeping, is_rq_worker_key, pushed_sidekiq_end, retries_sidekiq_job, stores_huey_outcome,
@@ -69,7 +70,8 @@ pub(crate) enum Sequel {
     /// It may replace data, so its client must be known to wait.
     Block,
     /// The block with which Celery records a job that it has popped on another connection, or the push of
-    /// that job's retry, successor or chord. Also RQ's record that a job has returned.
+    /// that job's retry, successor or chord. Also RQ's record that a job has returned, and the lock or
+    /// rate limit of a task of Huey, and a message that a worker of Dramatiq enqueues.
     JobRecord,
 }
 
@@ -173,7 +175,9 @@ impl Session {
         if commands.iter().all(returns_job) || buries_sidekiq_job(key, commands) {
             return Sequel::ReturnedJob;
         }
-        let continues_job = |command| continues_celery_task(command) || ends_rq_job(key, command);
+        let continues_job = |command| {
+            continues_celery_task(command) || ends_rq_job(key, command) || guards_huey_task(key, command)
+        };
         if commands.iter().all(continues_job) || self.may_start_chord_in_task(key) {
             return Sequel::JobRecord;
         }
@@ -204,7 +208,8 @@ impl Session {
         additions.peek().is_some()
             && (self.writes_as_huey_consumer(key)
                 || is_bookkeeping(key)
-                || (is_rq_worker_key(key) && !self.is_rq_worker())
+                || is_rq_worker_key(key)
+                || advances_barrier(key, commands)
                 || additions.all(is_of_job))
     }
 

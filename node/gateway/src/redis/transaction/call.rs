@@ -59,6 +59,10 @@ impl ScriptCall {
         Some((key, Score::new(str::from_utf8(time).ok()?.parse().ok()?)?))
     }
 
+    pub(super) fn arguments(&self) -> &[Bytes] {
+        &self.arguments
+    }
+
     pub(super) fn is_read_only(&self) -> bool {
         self.is_read_only
     }

@@ -112,6 +112,9 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let may_write = !call.is_read_only();
     let _job_write = (may_write && session.is_linearizable()).then(|| session.begin_job_write());
     let schedule = call.schedule().filter(|_| session.is_linearizable());
+    session.record_dramatiq_call(call.arguments());
+    let continues_job = session.continues_dramatiq_job(call.arguments());
+    let sequel = if continues_job { Sequel::JobRecord } else { Sequel::Nothing };
     let items = [Item::Script(call)];
     let attempt = async |start_by| {
         let plan = Plan::new(session, &items, start_by);
@@ -132,7 +135,7 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
         }
         if may_write {
             let wait = OutageWait::new(session, WorkerScope::BlockedConnections);
-            result = Box::pin(wait.repeat(Sequel::Nothing, start_by, result, attempt)).await;
+            result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
         } else {
             result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
         }

@@ -21,7 +21,7 @@ use crate::redis::long_locks::LongLockWait;
 use crate::redis::outages::OutageWait;
 use crate::redis::outcome::{JointResult, frame_bytes};
 use crate::redis::session::Session;
-use crate::redis::session::libraries::is_celery_result;
+use crate::redis::session::libraries::{is_celery_result, is_huey_key};
 use crate::redis::session::workers::WorkerScope;
 use crate::store::StoreError;
 use anser_evaluator::Refusal;
@@ -87,7 +87,8 @@ impl Block<'_> {
             }
             let lacks_room =
                 matches!(&ending, Err(Frame::Error(error)) if error.class == ErrorClass::DiskFull);
-            let is_of_task = |key| is_celery_result(key) || self.session.may_start_chord_in_task(key);
+            let is_of_task =
+                |key| is_celery_result(key) || is_huey_key(key) || self.session.may_start_chord_in_task(key);
             let is_result = || is_one_request && keys.iter().all(is_of_task);
             if lacks_room && is_result() && Box::pin(room_wait.pause_for_outcome()).await.is_some() {
                 continue;

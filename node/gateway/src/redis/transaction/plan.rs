@@ -213,12 +213,17 @@ impl<'a> Plan<'a> {
     }
 
     /// Whether it counts as a move although it adds data. Celery binds a queue before it pushes a successor.
-    /// RQ's process for a job records that job, and its worker would kill it for a long wait. A connection
-    /// that has blocked for jobs does wait, so its worker starts no further one.
+    /// RQ records each job that it has taken, and drops or fails that job if the record waits for long.
+    /// Dramatiq acknowledges a job even if it could not enqueue its retry or successor.
     pub(super) fn supports_worker(&self) -> bool {
+        if let [Item::Script(call)] = self.items
+            && self.session.continues_dramatiq_job(call.arguments())
+        {
+            return true;
+        }
         let keys = self.declared_keys();
         let is_all_bookkeeping = !keys.is_empty() && keys.iter().all(is_bookkeeping);
-        is_all_bookkeeping || (!self.session.is_rq_worker() && keys.iter().any(is_rq_worker_key))
+        is_all_bookkeeping || keys.iter().any(is_rq_worker_key)
     }
 
     /// Checks that a script may use a key that no item names.

@@ -38,8 +38,8 @@ impl<'a> RoomWait<'a> {
         self.pause().await
     }
 
-    /// Pauses after a worker of Celery could not store the outcome of a task. Returns the latest start of
-    /// another attempt.
+    /// Pauses after a worker of Celery or Huey could not store the outcome of a task. Returns the latest
+    /// start of another attempt.
     pub(super) async fn pause_for_outcome(&mut self) -> Option<Instant> {
         if self.session.is_linearizable() && self.session.is_known_waiting() {
             self.pause().await

@@ -1,7 +1,7 @@
-//! Nearly full disks, or a quota, make Huey, Celery and RQ drop no task that they have received.
+//! Nearly full disks, or a quota, make no library drop a job that it has received.
 
-use super::super::eval;
 use super::super::threads::{Fault, run_with_faults};
+use super::super::{Request, eval};
 use super::requeue::{TAKE_ALL, take_due_jobs};
 use super::*;
 use anser_proto::consensus::register::ExecuteRequest;
@@ -158,7 +158,7 @@ fn result_of_celery_waits_for_space_and_the_group_of_a_producer_does_not() {
     }
 }
 
-/// How a write ends on disks that have room only for moves.
+/// How a write ends on full disks.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Ending {
     Passes,
@@ -189,13 +189,14 @@ async fn ending_of(client: &mut Client<'_>, lines: &[&str], is_full: &Cell<bool>
 }
 
 #[test]
-fn job_of_rq_completes_and_its_worker_waits_with_the_next() {
+fn worker_of_rq_records_its_jobs_and_a_producer_is_refused() {
     let record: &[&str] = &["HINCRBY rq:worker:w successful_job_count 1", "HSET rq:job:a status finished"];
-    let cases: [(&[&str], Ending); 8] = [
+    let cases: [(&[&str], Ending); 9] = [
         (&["HSET rq:job:a last_heartbeat now"], Ending::Passes),
         (record, Ending::Passes),
         (&["EXPIRE rq:worker:w 480", "HSET rq:worker:w last_heartbeat now"], Ending::Passes),
         (&["SET rq:clean_registries:default 1 NX EX 899"], Ending::Passes),
+        (&["SET rq:scheduler-lock:default name EX 60"], Ending::Passes),
         (&["SET rq:clean_groups 1 NX EX 899"], Ending::Passes),
         (&["SET rq:queue:default:intermediate:first_seen:a 1 NX EX 86400"], Ending::Passes),
         (&["HSET rq:job:a status queued", "RPUSH rq:queue:default a"], Ending::IsRefused),
@@ -208,8 +209,30 @@ fn job_of_rq_completes_and_its_worker_waits_with_the_next() {
     }
     run_with_disks(async |worker, _, is_full| {
         worker.run("BLPOP rq:queue:default 0.1").await;
-        assert_eq!(ending_of(worker, record, is_full).await, Ending::Waits);
+        assert_eq!(ending_of(worker, record, is_full).await, Ending::Passes);
     });
+}
+
+#[test]
+fn writes_of_a_running_task_wait_while_even_moves_have_no_room() {
+    let writes: [&[&str]; 4] = [
+        &["HSETNX huey.results.app app.lock.report 1"],
+        &["INCR huey.c.app.chord:7d3a", "EXPIRE huey.c.app.chord:7d3a 60"],
+        &["HSET rq:job:a last_heartbeat now"],
+        &["SETEX app_celery-task-meta-7d3a 60 result", "PUBLISH app_celery-task-meta-7d3a result"],
+    ];
+    for lines in writes {
+        let is_full = Rc::new(Cell::new(false));
+        let shared = Rc::clone(&is_full);
+        let fault = move |execute: &ExecuteRequest| {
+            let stores = execute.request.commands.iter().any(Command::stores_data);
+            (stores && shared.get()).then_some(Fault::Refusal(Failure::DiskFull))
+        };
+        run_with_faults(fault, async |[mut worker, ..], _| {
+            worker.run(HANDSHAKE).await;
+            assert_eq!(ending_of(&mut worker, lines, &is_full).await, Ending::Waits, "{lines:?}");
+        });
+    }
 }
 
 #[test]
@@ -224,7 +247,7 @@ fn task_of_celery_binds_its_queues_and_waits_with_its_chords() {
         (&part, [Ending::Waits; 2]),
         (&binding[..1], [Ending::Passes; 2]),
         (&binding, [Ending::Passes; 2]),
-        (&["SET unacked_mutex token NX PX 300000"], [Ending::Passes; 2]),
+        (&["SET app_unacked_mutex token NX PX 300000"], [Ending::Passes; 2]),
         (&[binding[0], "SADD other queue"], [Ending::IsRefused; 2]),
     ];
     for (lines, endings) in cases {
@@ -253,6 +276,61 @@ fn only_the_script_of_a_chord_waits_for_space() {
             let script = eval("return redis.call('ZADD', KEYS[1], 0, 'result')", &format!("1 {key}"));
             let (reply, ()) = tokio::join!(worker.call(script), operator);
             assert!(if waits { reply == Frame::Integer(1) } else { is_error(&reply, "OOM") }, "{reply:?}");
+        });
+    }
+}
+
+/// A call of Dramatiq's script, which here only stores its last argument.
+fn dramatiq_call(operation: &str, process: u8, message: &str) -> Request {
+    let source = "if ARGV[1] ~= 'enqueue' then return 0 end return redis.call('RPUSH', KEYS[1], ARGV[9])";
+    eval(source, &format!("1 dramatiq {operation} 5 default {} 60 60 0 99 {message}", task_id(process)))
+}
+
+#[test]
+fn worker_of_dramatiq_enqueues_on_any_connection_and_a_producer_is_refused() {
+    run_with_disks(async |worker, pooled, is_full| {
+        tokio::time::resume();
+        worker.call(dramatiq_call("fetch", 1, "10")).await;
+        is_full.set(true);
+        let retry = r#"{"options":{"requeue_timestamp":1}}"#;
+        for (process, message, passes) in [(1, "successor", true), (2, "new", false), (2, retry, true)] {
+            let reply = pooled.call(dramatiq_call("enqueue", process, message)).await;
+            assert!(if passes { !reply.is_error() } else { is_error(&reply, "OOM") }, "{message}: {reply:?}");
+        }
+    });
+}
+
+#[test]
+fn retry_of_dramatiq_outwaits_an_outage() {
+    for (message, waits) in [(r#"{"requeue_timestamp":1}"#, true), ("new", false)] {
+        run(async |worker, _, outage| {
+            tokio::time::resume();
+            worker.run(HANDSHAKE).await;
+            outage.begin(Onset::Refusal, 6);
+            let reply = worker.call(dramatiq_call("enqueue", 1, message)).await;
+            assert_eq!(reply == Frame::Integer(1), waits, "{message}: {reply:?}");
+        });
+    }
+}
+
+#[test]
+fn worker_of_dramatiq_counts_down_a_group_and_a_producer_starts_none() {
+    let [barrier, absent] = [1, 2].map(task_id);
+    let events = format!("{barrier}@events");
+    for (command, key, value, expected) in [
+        ("SET", &barrier, "9", Ending::Passes),
+        ("SET", &barrier, "a-larger-value", Ending::IsRefused),
+        ("SET", &absent, "9", Ending::IsRefused),
+        ("RPUSH", &events, "x", Ending::Passes),
+    ] {
+        run_with_disks(async |worker, _, is_full| {
+            worker.run(&format!("SET {barrier} 10")).await;
+            if command == "SET" {
+                worker.run(&format!("WATCH {key}")).await;
+            }
+            let block = [format!("{command} {key} {value}"), format!("PEXPIRE {key} 9000000")];
+            let lines = block.each_ref().map(String::as_str);
+            assert_eq!(ending_of(worker, &lines, is_full).await, expected, "{block:?}");
         });
     }
 }
