@@ -10,9 +10,7 @@
 mod likely_queues;
 
 use super::plan::Item;
-use anser_model::types::operation::{
-    Command, KeyCommand, ListCommand, MapCommand, StreamCommand, StringCommand,
-};
+use anser_model::types::operation::{Command, KeyCommand, ListCommand, StreamCommand};
 use likely_queues::Additions;
 
 /// Whether the keys of a block wait for each other.
@@ -157,11 +155,13 @@ impl KeyItems<'_> {
         self.may_add() && self.items.iter().any(|item| earliest_phase(item) >= WritePhase::Scripts)
     }
 
-    /// Whether the items could be those of a bulk load, which a resend repairs if it has ended halfway. They
-    /// only read the key, or only load it. They delete it only to write it again.
+    /// Whether the items could be those of a bulk load. They write a string or a hash, or set an expiry time.
+    /// They remove nothing, unless they delete the key to write it again.
     pub(super) fn only_loads(&self) -> bool {
-        let only_replaces = !self.writes.has_removal || self.may_add();
-        !self.writes.has_write || (only_replaces && self.items.iter().all(is_load))
+        let is_delete = |item: &Item| matches!(item, Item::Command(_, Command::Key(KeyCommand::Delete)));
+        let only_replaces =
+            self.may_add() && self.items.iter().filter(|item| is_removal(item)).all(is_delete);
+        !self.may_push() && (!self.writes.has_removal || only_replaces)
     }
 
     pub(super) fn only_adds(&self) -> bool {
@@ -181,18 +181,6 @@ impl KeyItems<'_> {
 
 fn changes_only_expiry(item: &Item) -> bool {
     matches!(item, Item::Command(_, Command::Key(KeyCommand::Expire { .. } | KeyCommand::Persist)))
-}
-
-/// Whether the item's effect is independent of the stored value, and it does not return that value.
-fn is_load(item: &Item) -> bool {
-    match item {
-        Item::Command(_, Command::String(StringCommand::Set { returns_old, .. })) => !returns_old,
-        Item::Command(_, Command::Map(MapCommand::Set(_) | MapCommand::SetIfAbsent { .. })) => true,
-        Item::Command(_, Command::Key(KeyCommand::Delete | KeyCommand::Write { .. })) | Item::Reply(_) => {
-            true
-        }
-        _ => changes_only_expiry(item),
-    }
 }
 
 fn is_removal(item: &Item) -> bool {

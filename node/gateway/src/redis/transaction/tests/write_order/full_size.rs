@@ -164,27 +164,6 @@ fn small_remainder_of_a_bulk_load_commits_after_its_new_keys_or_not_at_all() {
 }
 
 #[test]
-fn large_block_that_counts_or_drains_is_no_bulk_load_and_commits_whole_or_not_at_all() {
-    let blocks: [&[&str]; 3] = [&["INCR #"], &["GETSET # 0"], &["GET #", "SET # 0"]];
-    for lines in blocks {
-        let is_refused = Rc::new(Cell::new(false));
-        let shared = Rc::clone(&is_refused);
-        let fault = move |execute: &ExecuteRequest| {
-            let is_last = execute.key.as_bytes() == (JOBS - 1).to_string().as_bytes();
-            (shared.get() && is_last && is_write(execute)).then_some(Fault::Refusal(Failure::NotAllowed))
-        };
-        run(fault, async |[mut client, ..]| {
-            client.exec((0..JOBS).map(|key| request(&format!("SET {key} 1")))).await;
-            is_refused.set(true);
-            let numbered =
-                |key: usize| lines.iter().map(move |line| request(&line.replace('#', &key.to_string())));
-            assert!(client.exec((0..JOBS).flat_map(numbered)).await.is_error(), "{lines:?}");
-            assert_eq!(client.run("GET 0").await, Frame::bulk("1"), "{lines:?}");
-        });
-    }
-}
-
-#[test]
 fn slow_transaction_commits_without_its_client_and_despite_its_resend() {
     run(
         |_| None,

@@ -62,10 +62,9 @@ fn bulk_load_of_stored_keys_outwaits_lost_replies() {
         is_lost.then_some(Fault::LostReply)
     };
     run_with_faults(fault, async |[mut client, ..], _| {
-        client.exec(for_each_key(&["HSET # first value"])).await;
-        // A write that ran twice would find its field.
-        let reply = client.exec(for_each_key(&["HSET # second value"])).await;
-        assert!(reply == Frame::Array(vec![Frame::Integer(1); KEYS]));
+        client.exec(for_each_key(&["INCR #"])).await;
+        let reply = client.exec(for_each_key(&["INCR #"])).await;
+        assert!(reply == Frame::Array(vec![Frame::Integer(2); KEYS]));
     });
 }
 
