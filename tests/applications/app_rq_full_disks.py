@@ -4,14 +4,25 @@ It drains its queue if they have room for moves.
 """
 
 import time
+from pathlib import Path
+
+from rq import Retry
 
 import full_disks
 import harness
 from app_rq import enqueue, queue
 
 JOBS = range(60)
-LATER_JOBS = range(60, 80)
+LATER_JOBS = range(60, 70)
 FULL_S = 30
+
+
+def fail_once(job: int) -> None:
+    started = Path(f"started-{job}")
+    if not started.exists():
+        started.touch()
+        raise RuntimeError("the first run fails")
+    harness.record(job)
 
 
 def have_run(count: int) -> bool:
@@ -33,6 +44,7 @@ def check() -> None:
         harness.wait_for("every job has run", lambda: have_run(len(JOBS)))
         assert worker.poll() is None, "the worker has exited"
 
-    enqueue(LATER_JOBS)
+    for job in LATER_JOBS:
+        queue.enqueue(fail_once, job, retry=Retry(1, interval=job % 3))
     with full_disks.majority(has_room_for_moves=True), harness.module(*command, "--with-scheduler", node=0):
         harness.wait_for("a new worker has drained the queue", lambda: have_run(LATER_JOBS.stop))

@@ -55,6 +55,12 @@ impl Session {
         }
     }
 
+    /// Whether a worker calls a script. Its first call adds its heartbeat, even if it finds no message.
+    pub(crate) fn is_of_dramatiq_worker(&self, arguments: &[Bytes]) -> bool {
+        parse(arguments).is_some_and(|(operation, _)| operation != ENQUEUE)
+            || self.continues_dramatiq_job(arguments)
+    }
+
     /// Whether a worker enqueues a message with a script. A retry shows that by itself, also at a node that
     /// has not seen its worker.
     pub(crate) fn continues_dramatiq_job(&self, arguments: &[Bytes]) -> bool {

@@ -14,6 +14,9 @@ const HUEY_PREFIX: &[u8] = b"huey.";
 const RQ_WORKER: &[u8] = b"rq:worker:";
 const RQ_JOB: &[u8] = b"rq:job:";
 const RQ_HEARTBEAT: &[u8] = b"last_heartbeat";
+/// The field of a job's status, and its value while the job awaits a retry.
+const RQ_STATUS: &[u8] = b"status";
+const RQ_SCHEDULED: &[u8] = b"scheduled";
 /// The start of the locks of RQ's clean-ups, and a part of the keys with which they mark abandoned jobs.
 const RQ_CLEAN_UP_LOCK: &[u8] = b"rq:clean_";
 const RQ_CLEAN_UP_MARK: &[u8] = b":intermediate:first_seen:";
@@ -55,10 +58,13 @@ pub(super) fn is_rq_key(key: &Key) -> bool {
     key.as_bytes().starts_with(RQ_PREFIX)
 }
 
-/// Whether RQ records that a job has returned. It fails the job if that write fails.
+/// Whether RQ records that a job has returned, or will be retried later. It sends these outside its
+/// transactions, and fails the job or exits if they fail.
 pub(super) fn ends_rq_job(key: &Key, command: &Command) -> bool {
     let Command::Map(MapCommand::Set(fields)) = command else { return false };
-    key.as_bytes().starts_with(RQ_JOB) && only(fields).is_some_and(|(field, _)| field == RQ_HEARTBEAT)
+    let Some((field, value)) = only(fields) else { return false };
+    key.as_bytes().starts_with(RQ_JOB)
+        && (field == RQ_HEARTBEAT || (field == RQ_STATUS && value == RQ_SCHEDULED))
 }
 
 /// Whether a key describes a worker of RQ. The transactions that record a job's start and result write it.

@@ -217,7 +217,7 @@ impl<'a> Plan<'a> {
     /// Dramatiq acknowledges a job even if it could not enqueue its retry or successor.
     pub(super) fn supports_worker(&self) -> bool {
         if let [Item::Script(call)] = self.items
-            && self.session.continues_dramatiq_job(call.arguments())
+            && self.session.is_of_dramatiq_worker(call.arguments())
         {
             return true;
         }

@@ -191,8 +191,9 @@ async fn ending_of(client: &mut Client<'_>, lines: &[&str], is_full: &Cell<bool>
 #[test]
 fn worker_of_rq_records_its_jobs_and_a_producer_is_refused() {
     let record: &[&str] = &["HINCRBY rq:worker:w successful_job_count 1", "HSET rq:job:a status finished"];
-    let cases: [(&[&str], Ending); 9] = [
+    let cases: [(&[&str], Ending); 10] = [
         (&["HSET rq:job:a last_heartbeat now"], Ending::Passes),
+        (&["HSET rq:job:a status scheduled"], Ending::Passes),
         (record, Ending::Passes),
         (&["EXPIRE rq:worker:w 480", "HSET rq:worker:w last_heartbeat now"], Ending::Passes),
         (&["SET rq:clean_registries:default 1 NX EX 899"], Ending::Passes),
@@ -282,7 +283,7 @@ fn only_the_script_of_a_chord_waits_for_space() {
 
 /// A call of Dramatiq's script, which here only stores its last argument.
 fn dramatiq_call(operation: &str, process: u8, message: &str) -> Request {
-    let source = "if ARGV[1] ~= 'enqueue' then return 0 end return redis.call('RPUSH', KEYS[1], ARGV[9])";
+    let source = "return redis.call('RPUSH', KEYS[1], ARGV[9])";
     eval(source, &format!("1 dramatiq {operation} 5 default {} 60 60 0 99 {message}", task_id(process)))
 }
 
@@ -290,8 +291,8 @@ fn dramatiq_call(operation: &str, process: u8, message: &str) -> Request {
 fn worker_of_dramatiq_enqueues_on_any_connection_and_a_producer_is_refused() {
     run_with_disks(async |worker, pooled, is_full| {
         tokio::time::resume();
-        worker.call(dramatiq_call("fetch", 1, "10")).await;
         is_full.set(true);
+        assert_eq!(worker.call(dramatiq_call("fetch", 1, "10")).await, Frame::Integer(1));
         let retry = r#"{"options":{"requeue_timestamp":1}}"#;
         for (process, message, passes) in [(1, "successor", true), (2, "new", false), (2, retry, true)] {
             let reply = pooled.call(dramatiq_call("enqueue", process, message)).await;
