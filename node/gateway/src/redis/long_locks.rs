@@ -12,17 +12,14 @@ use super::session::Session;
 use crate::store::{DELAY_WAIT_MAX, StoreError};
 use anser_model::Key;
 use anser_model::types::operation::{Command, KeyCommand};
-use anser_proto::consensus::limits::KEYS_MAX;
 use futures_util::future::join_all;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until};
 
 /// Most keys of a command that are searched for a lock.
 const SUSPECTS_MAX: usize = 32;
 /// The least time between the reads of a waiting command.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
-/// The longest time for which a committed block waits for the release of its keys.
-const RELEASE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The waits of one command for long locks.
 pub(super) struct LongLockWait<'a> {
@@ -112,25 +109,6 @@ impl Session {
             let Some(start_by) = wait.outwait(keys).await else { return result };
             result = attempt(start_by).await;
         }
-    }
-
-    /// Waits until a committed block has released the keys that it has written, if they are very many. Reads
-    /// of them would meanwhile time out, and slow the release. Only redis-py waits, since the deferred
-    /// replies of its block keep it from timing out.
-    pub(crate) async fn await_release_of(&self, mut keys: Vec<&Key>) {
-        if keys.len() <= KEYS_MAX || !self.is_known_waiting() {
-            return;
-        }
-        // Each transaction releases its keys in ascending order, but has not locked those that are unchanged.
-        keys.sort_unstable();
-        let step = keys.len().div_ceil(SUSPECTS_MAX);
-        let samples = Vec::from_iter(keys.into_iter().rev().step_by(step).cloned());
-        let release = async {
-            while find_locked(self, &samples).await.is_some() {
-                sleep(READ_INTERVAL).await;
-            }
-        };
-        let _ended = timeout(RELEASE_WAIT_MAX, self.ending.run_until_cancelled(release)).await;
     }
 }
 

@@ -170,10 +170,7 @@ impl<'a> Phases<'a> {
         let result =
             final_transaction::commit(session, &mut due, self.progress, &self.deadline, self.is_pledged)
                 .await;
-        let Err(failure) = result else {
-            await_release(session, &due, self.progress, &self.deadline).await;
-            return ControlFlow::Break(());
-        };
+        let Err(failure) = result else { return ControlFlow::Break(()) };
         if failure.exceeds_transaction() {
             self.deadline.extend();
         } else if self.is_pledged && !failure.is_unknown() {
@@ -207,10 +204,7 @@ impl<'a> Phases<'a> {
             Err(failure) if !must_lock && failure.exceeds_transaction() => ControlFlow::Continue(()),
             Err(failure) => self.fail(failure),
             Ok(series) => match commit_series(session, series, &mut due, self.progress).await {
-                Ok(()) => {
-                    await_release(session, &due, self.progress, &self.deadline).await;
-                    ControlFlow::Break(())
-                }
+                Ok(()) => ControlFlow::Break(()),
                 Err(failure) => self.continue_after_series(failure),
             },
         }
@@ -360,22 +354,4 @@ fn withheld_after(refusal: &StoreError) -> StoreError {
         refusal.cause(),
         "not run, since a write of another key in its transaction was refused",
     )
-}
-
-/// Delays the reply of committed shares until their keys are free, unless it may hold the only copy of data.
-async fn await_release(
-    session: &Session,
-    shares: &[Pending<'_>],
-    progress: &Progress,
-    deadline: &Deadline<'_>,
-) {
-    if progress.has_handed_over_data {
-        return;
-    }
-    let written = shares.iter().filter(|(share, _)| share.may_write());
-    session.await_release_of(written.filter_map(|(share, _)| share.key.as_ref()).collect()).await;
-    // The commands behind the block must not fail because of this wait.
-    if deadline.is_awaited() {
-        session.waits.restart();
-    }
 }

@@ -64,8 +64,6 @@ enum Health {
     LocksFailUntil(Onset, Instant),
     /// A large transaction holds every key until this time. Peeks succeed, and other requests have this fate.
     LockedUntil(Onset, Instant),
-    /// The next transaction that commits holds every key for this time.
-    ReleasingFor(Duration),
 }
 
 /// The failures of the replicas.
@@ -131,12 +129,6 @@ impl Outage {
             Health::LockedUntil(onset, end) => {
                 let waits = !execute.request.commands.iter().all(Command::is_peek);
                 (waits && Instant::now() < end).then_some(onset)
-            }
-            Health::ReleasingFor(length) => {
-                if is_commit {
-                    *health = Health::LockedUntil(Onset::UnseenContention, Instant::now() + length);
-                }
-                None
             }
             Health::DownUntil(end) => (Instant::now() < end).then_some(Onset::Refusal),
         }

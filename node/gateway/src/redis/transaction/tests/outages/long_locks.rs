@@ -4,14 +4,14 @@
 //! is known to wait. It waits with reads.
 
 use super::super::eval;
-use super::{HANDSHAKE, Health, Onset, is_error, popped, request, run, send};
+use super::{HANDSHAKE, Onset, is_error, popped, request, run, send};
 use anser_model::types::operation::{Command, KeyCommand};
 use anser_proto::client::ClientRequest;
-use anser_proto::consensus::limits::{KEYS_MAX, KeyLimits};
+use anser_proto::consensus::limits::KeyLimits;
 use anser_resp::Frame;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 #[test]
 fn commands_outwait_a_long_lock_and_run_once() {
@@ -153,34 +153,6 @@ fn write_of_a_library_that_gives_up_silently_does_not_outwait_a_long_lock() {
             assert!(worker.run("RPUSH jobs c").await.is_error());
             sleep(Duration::from_secs(25)).await;
             assert_eq!(other.run("LLEN jobs").await, Frame::Integer(2));
-        });
-    }
-}
-
-#[test]
-fn very_large_block_of_redis_py_replies_once_its_keys_are_released_or_after_a_limit() {
-    let cases = [
-        (true, "RPUSH jobs c", 10, 10),
-        (true, "RPUSH jobs c", 100, 30),
-        (true, "LPOP jobs", 10, 0),
-        (false, "RPUSH jobs c", 10, 0),
-    ];
-    for (is_redis_py, last, release_s, expected_s) in cases {
-        run(async |worker, _, outage| {
-            if is_redis_py {
-                worker.run(HANDSHAKE).await;
-            }
-            worker.exec((0..=KEYS_MAX).map(|key| request(&format!("SET {key} job")))).await;
-            outage.health.replace(Health::ReleasingFor(Duration::from_secs(release_s)));
-            let deletes = String::from_iter((0..=KEYS_MAX).map(|key| format!("DEL {key}\r\n")));
-            let sent = Instant::now();
-            send(worker, &format!("MULTI\r\n{deletes}RPUSH copies job\r\n{last}\r\nEXEC\r\nLLEN copies\r\n"))
-                .await;
-            while !matches!(worker.read().await, Frame::Array(_)) {}
-            assert!(sent.elapsed().as_secs().abs_diff(expected_s) <= 1, "{last}: {:?}", sent.elapsed());
-            if is_redis_py {
-                assert_eq!(worker.read().await, Frame::Integer(1), "{last}");
-            }
         });
     }
 }
