@@ -46,6 +46,7 @@ use pages::upkeep::Upkeep;
 use proposer::Proposer;
 use request::Validated;
 use transactions::cleanup::Cleanups;
+use transactions::commits::RecentCommits;
 use transactions::deferral::DeferralPredictor;
 
 /// No call is deferred once the requests in flight have reached this coordinator's share of the node's limit,
@@ -57,6 +58,7 @@ const DEFERRAL_INFLIGHT_PARTS: usize = 8;
 pub(crate) struct Registers {
     dispatcher: CallDispatcher<RegisterCall, Proposer>,
     cleanups: Cleanups,
+    commits: RecentCommits,
     deferrals: DeferralPredictor,
     upkeep: Upkeep,
     damage: DamageChecks,
@@ -82,6 +84,7 @@ impl Registers {
         if call.request.is_deferrable() && self.is_too_busy_to_defer(&cx.view.config) {
             call.forbid_deferral();
         }
+        self.commits.on_request(call.target.keyspace, &call.request, cx.now.tick);
         self.dispatcher.router.review_detours(&call.target, cx);
         // A fast read would wait for the write in flight, and then find that the replicas differ.
         let is_changing = || self.dispatcher.worker_of(&call.target.id()).is_some_and(Proposer::has_writes);
@@ -136,7 +139,7 @@ impl Registers {
         } else {
             self.dispatcher.step_worker(op, cx, |proposer, cx| {
                 proposer.on_answer(from.node, attempt, answer, cx);
-                proposer.start_cleanups(&mut self.cleanups, cx);
+                proposer.start_cleanups(&mut self.cleanups, &mut self.commits, cx);
                 proposer.start_upkeep(&mut self.upkeep, cx);
             });
         }
@@ -155,7 +158,7 @@ impl Registers {
         while let Some(op) = self.dispatcher.workers.pop_due(cx.now.tick) {
             self.dispatcher.step_worker(op, cx, |proposer, cx| {
                 proposer.on_timeout(cx);
-                proposer.start_cleanups(&mut self.cleanups, cx);
+                proposer.start_cleanups(&mut self.cleanups, &mut self.commits, cx);
             });
         }
         self.cleanups.on_timeout(cx);

@@ -26,6 +26,7 @@ use super::preference::Preference;
 use super::round::{RESEND_US_MIN, Round};
 use super::target::Target;
 use super::transactions::cleanup::Cleanups;
+use super::transactions::commits::RecentCommits;
 use super::transactions::parking::Parking;
 use crate::config::{LAG_ROUNDS, LAG_US_MIN};
 use crate::quorum::failure::Setback;
@@ -213,8 +214,9 @@ impl Proposer {
     }
 
     /// Finishes the key's committed transactions, and resolves its intent if a call may no longer wait.
-    pub fn start_cleanups(&mut self, cleanups: &mut Cleanups, cx: &mut Cx<'_>) {
-        for work in self.parking.review(&self.queue, self.round_us, cx) {
+    pub fn start_cleanups(&mut self, cleanups: &mut Cleanups, commits: &mut RecentCommits, cx: &mut Cx<'_>) {
+        let installs = |id| commits.installs(self.target.keyspace, id, cx.now.tick);
+        for work in self.parking.review(&self.queue, self.round_us, installs, cx) {
             work.start(self.target.id(), self.round_us, cleanups, cx);
         }
     }

@@ -4,6 +4,7 @@
 //! |---|---|---|
 //! | finish a record | install every secondary's intent | `Forget` |
 //! | resolve an intent | discard the primary's intent | install if the primary has a record, else discard |
+//! | install the intent of a [known commit](super::commits) | nothing | install |
 //!
 //! A transaction renews its lease only at its primary. If it has done so, the primary refuses the first step
 //! of a resolution for an ended lease, and the task ends.
@@ -57,14 +58,25 @@ pub(in crate::consensus) enum Work {
         claim: Claim,
         is_expired: bool,
     },
+    /// The run has committed.
+    Install {
+        id: TransactionId,
+    },
 }
 
-/// Identifies a task. A primary's record may appear while its intent is still being resolved.
+/// Identifies a task. A commit may become known while an intent is still being resolved.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::consensus) struct CleanupId {
     key_id: KeyId,
     transaction: TransactionId,
-    is_finish: bool,
+    kind: CleanupKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum CleanupKind {
+    Resolve,
+    Install,
+    Finish,
 }
 
 /// A running task.
@@ -95,7 +107,7 @@ impl Work {
         let may_be_renewed =
             self.may_be_renewed() && cx.view.protocol.supports(Capability::LargeTransactions);
         let count = match self {
-            Work::Finish { .. } => None,
+            Work::Finish { .. } | Work::Install { .. } => None,
             // The primary's answer shows whether the lease has ended.
             Work::Resolve { .. } if may_be_renewed => None,
             Work::Resolve { is_expired: true, .. } => Some(RegisterCount::IntentExpired),
@@ -126,21 +138,23 @@ impl Work {
 
 impl Cleanup {
     fn new(key_id: KeyId, work: Work) -> Cleanup {
-        let id = match &work {
-            Work::Finish { record, .. } => CleanupId { key_id, transaction: record.id, is_finish: true },
-            Work::Resolve { claim, .. } => CleanupId { key_id, transaction: claim.id, is_finish: false },
+        let (transaction, kind) = match &work {
+            Work::Finish { record, .. } => (record.id, CleanupKind::Finish),
+            Work::Resolve { claim, .. } => (claim.id, CleanupKind::Resolve),
+            Work::Install { id } => (*id, CleanupKind::Install),
         };
-        let command = TransactionCommand::Release { id: id.transaction, commits: id.is_finish };
+        let command = TransactionCommand::Release { id: transaction, commits: kind != CleanupKind::Resolve };
         let (unsent, last) = match work {
             Work::Finish { record, .. } => {
                 (record.secondaries.into(), TransactionCommand::Forget { id: record.id })
             }
             Work::Resolve { claim, .. } => (VecDeque::from_iter(claim.primary), command.clone()),
+            Work::Install { .. } => (VecDeque::new(), command.clone()),
         };
         let key_bytes = |key: &Key| size_of::<Key>() + key.as_bytes().len();
         Cleanup {
-            held_bytes: if id.is_finish { unsent.iter().map(key_bytes).sum() } else { 0 },
-            id,
+            held_bytes: if kind == CleanupKind::Finish { unsent.iter().map(key_bytes).sum() } else { 0 },
+            id: CleanupId { key_id, transaction, kind },
             is_deferrable: false,
             command,
             last: Some(last),

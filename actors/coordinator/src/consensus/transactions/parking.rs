@@ -27,6 +27,8 @@ use anser_proto::Tick;
 /// intent.
 const RETRY_MS_FIRST: u64 = 25;
 const RETRY_MS_MAX: u64 = 200;
+/// Its upper limit under a long lock. The calls for thousands of its keys could otherwise starve the holder.
+const RETRY_MS_LONG_LOCK: u64 = 800;
 /// That pause lasts at least this many of the proposer's rounds, since each proposal is a write that delays
 /// the holder. The rounds count only up to a limit, since one may have been long because of an outage.
 const RETRY_ROUNDS: u64 = 4;
@@ -140,8 +142,10 @@ impl Parking {
         if blocked > 0 || !is_same_holder {
             self.retries = if is_same_holder { self.retries.saturating_add(1) } else { 0 };
             let is_gc_alone = blocked > 0 && queue.waiting().all(|call| call.form == RequestForm::GcRead);
+            let is_long_lock = self.intent().is_some_and(Intent::is_long_lock);
+            let pause_ms_max = if is_long_lock { RETRY_MS_LONG_LOCK } else { RETRY_MS_MAX };
             let pause_ms =
-                if is_gc_alone { RETRY_MS_GC } else { backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.retries) };
+                if is_gc_alone { RETRY_MS_GC } else { backoff(RETRY_MS_FIRST, pause_ms_max, self.retries) };
             self.pause_ms_min = (round_us.saturating_mul(RETRY_ROUNDS) / 1000).min(RETRY_ROUNDS_MS_MAX);
             self.retry_at = cx.now.tick.plus_ms(pause_ms.max(self.pause_ms_min));
         }
@@ -229,8 +233,15 @@ impl Parking {
         }
     }
 
-    /// The cleanups that are due. `round_us` is the duration of the proposer's last round.
-    pub fn review(&mut self, queue: &KeyQueue<RegisterCall>, round_us: u64, cx: &Cx<'_>) -> Vec<Work> {
+    /// The cleanups that are due. `round_us` is the duration of the proposer's last round. `installs` says
+    /// whether a run is a [known commit](super::commits).
+    pub fn review(
+        &mut self,
+        queue: &KeyQueue<RegisterCall>,
+        round_us: u64,
+        installs: impl FnOnce(TransactionId) -> bool,
+        cx: &Cx<'_>,
+    ) -> Vec<Work> {
         let now = cx.now;
         if now.tick < self.review_at {
             return Vec::new();
@@ -245,6 +256,11 @@ impl Parking {
         let requests = || queue.batched().chain(queue.waiting()).map(|call| &call.request);
         let is_ending = requests().any(|request| request.unlocks(holder.id));
         if is_ending || !requests().any(|request| request.waits_for(holder.id)) {
+            return tasks;
+        }
+        // The release of a short lock is about to arrive anyway.
+        if intent.is_long_lock() && holder.primary.is_some() && installs(holder.id) {
+            tasks.push(Work::Install { id: holder.id });
             return tasks;
         }
         let is_plain = |request: &Request| request.transaction().is_none() && request.waits_for(holder.id);
@@ -262,7 +278,11 @@ impl Parking {
     }
 
     fn holder(&self) -> Option<TransactionId> {
-        Some(self.decided.as_ref()?.intent.as_ref()?.claim.id)
+        Some(self.intent()?.claim.id)
+    }
+
+    fn intent(&self) -> Option<&Intent> {
+        self.decided.as_ref()?.intent.as_ref()
     }
 }
 

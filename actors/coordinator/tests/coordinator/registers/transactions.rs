@@ -38,6 +38,14 @@ fn locked_by(stage: Command) -> Bank {
     bank
 }
 
+/// A secondary whose coordinator has seen a release. The bank has one register, so that precedes the lock.
+fn locked_after(release: Command, lease_ms: u64) -> Bank {
+    let mut bank = owned();
+    bank.execute(release);
+    assert_eq!(bank.execute(lease(HOLDER, Some("primary"), lease_ms)), Reply::Done);
+    bank
+}
+
 /// The keys and commands of the cleanups among some messages.
 fn cleanups(sent: &[Envelope]) -> Vec<(Key, Command)> {
     let cleanup = |message: &Envelope| match &message.body {
@@ -182,6 +190,42 @@ fn long_lease_of_a_secondary_ends_only_if_its_primary_has_not_renewed_it() {
         let released = commits.map(|commits| (bank.key.clone(), release(commits)));
         assert_eq!(cleanups(&acknowledge(&mut bank, &sent[0], answer)), Vec::from_iter(released));
         assert_eq!(bank.counted(RegisterCount::IntentExpired), commits.iter().count());
+    }
+}
+
+/// I-643: a coordinator remembers only committed runs. It installs their intents without asking the primary.
+#[test]
+fn long_lock_is_installed_at_once_after_another_key_has_shown_its_commit() {
+    let of_other_run = TransactionCommand::Release { id: id(HOLDER + 1), commits: true }.into();
+    for (seen, lease_ms, installs) in [
+        (release(true), 5000, true),
+        (release(false), 5000, false),
+        (of_other_run, 5000, false),
+        (release(true), 250, false),
+    ] {
+        let mut bank = locked_after(seen, lease_ms);
+        let expected = installs.then_some((bank.key.clone(), release(true)));
+        assert_eq!(cleanups(&bank.run_command(Command::Get)), Vec::from_iter(expected));
+    }
+}
+
+#[test]
+fn one_key_of_a_known_commit_asks_its_primary_every_few_seconds() {
+    let mut bank = locked_after(release(true), 1000);
+    bank.pass(5_000_000);
+    bank.rig.wall_ms += 1000;
+    let expire = TransactionCommand::Expire { id: id(HOLDER) }.into();
+    assert_eq!(cleanups(&bank.run_command(Command::Get)), [(key("primary"), expire)]);
+    assert_eq!(cleanups(&pass_ms(&mut bank, 100)), [(bank.key.clone(), release(true))]);
+}
+
+#[test]
+fn call_behind_a_long_lock_is_proposed_again_less_often() {
+    for (lease_ms, proposals) in [(999, 7), (1000, 6)] {
+        let mut bank = locked_by(lease(HOLDER, None, lease_ms));
+        bank.run_command(INCREMENT);
+        pass_ms(&mut bank, 850);
+        assert_eq!(bank.counted(RegisterCount::Blocked), proposals, "{lease_ms}");
     }
 }
 

@@ -92,7 +92,7 @@ impl Intent {
     }
 
     /// Whether its transaction may keep the key for seconds, by renewing its lease.
-    pub(super) fn is_long_lock(&self) -> bool {
+    pub fn is_long_lock(&self) -> bool {
         self.claim.lease_ms >= RENEWED_LEASE_MS_MIN
     }
 
