@@ -1,6 +1,6 @@
 """Huey runs its delayed tasks, retries and successors while the disks of the majority are nearly full.
 
-It compresses its tasks, so the node cannot read their IDs.
+It compresses its tasks, which hides their IDs.
 """
 
 from pathlib import Path

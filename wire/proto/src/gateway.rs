@@ -1,4 +1,5 @@
-//! The requests between the Redis gateways of different members, for Sentinel's discovery and for `PUBSUB`.
+//! The requests between the Redis gateways of different members, for Sentinel's discovery, for `PUBSUB` and
+//! for the workers of job queues.
 //!
 //! A member that serves no Redis clients refuses them. Not reports that every member keeps, since
 //! subscriptions change far more often than a client asks for them.
@@ -42,6 +43,9 @@ pub enum GatewayRequest {
     },
     /// Asks for the address of the gateway's Sentinel port. Reply: `Described`, or a refusal if it has none.
     DescribeSentinel,
+    /// Asks whether the gateway has recently seen this UUID of a worker, or of a task that a worker holds.
+    /// Reply: `WorkerIdFound`. Needs [`Capability::WorkerIds`](crate::Capability::WorkerIds).
+    FindWorkerId([u8; 16]),
 }
 
 /// What the connections of one Redis client have in common.
@@ -69,6 +73,8 @@ pub enum GatewayReply {
     Channels(Vec<Bytes>),
     /// The names of the matching channels exceed the size limit of a reply.
     TooManyChannels,
+    /// Whether the gateway has seen the UUID.
+    WorkerIdFound(bool),
 }
 
 /// The address at which Redis clients reach a gateway.
@@ -84,7 +90,9 @@ impl GatewayRequest {
     /// The approximate heap size.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            GatewayRequest::Describe | GatewayRequest::DescribeSentinel => 0,
+            GatewayRequest::Describe | GatewayRequest::DescribeSentinel | GatewayRequest::FindWorkerId(_) => {
+                0
+            }
             GatewayRequest::Expect(visitor) => visitor.library.len(),
             GatewayRequest::CountSubscribers { channels, .. } => names_bytes(channels),
             GatewayRequest::ListChannels { pattern, .. } => pattern.as_ref().map_or(0, Bytes::len),
@@ -99,7 +107,7 @@ impl GatewayReply {
             GatewayReply::Described { address, .. } => address.host.len(),
             GatewayReply::Subscribers(counts) => size_of_val(counts.as_slice()),
             GatewayReply::Channels(channels) => names_bytes(channels),
-            GatewayReply::TooManyChannels => 0,
+            GatewayReply::TooManyChannels | GatewayReply::WorkerIdFound(_) => 0,
         }
     }
 }

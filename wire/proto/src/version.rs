@@ -104,6 +104,8 @@ pub enum Capability {
     /// [`SyncReply::FullKeyspaces`](crate::quorum::sync::SyncReply::FullKeyspaces) and
     /// [`Objection::KeyspaceFull`](crate::objection::Objection::KeyspaceFull).
     KeyspaceLimits,
+    /// [`GatewayRequest::FindWorkerId`](crate::gateway::GatewayRequest::FindWorkerId).
+    WorkerIds,
 }
 
 impl Capability {
@@ -126,6 +128,7 @@ impl Capability {
             | Capability::SpaceReports
             | Capability::KeyspaceOptions
             | Capability::KeyspaceLimits
+            | Capability::WorkerIds
             | Capability::MessageRuns
             | Capability::ResumePoints
             | Capability::ContextTrims

@@ -201,7 +201,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         if self.session.must_move(self.dispatcher.is_blocking()) {
             self.closing.get_or_insert(CloseReason::Failover);
         }
-        if self.socket.has_ended() || self.closing.is_some() {
+        if (self.socket.has_ended() || self.closing.is_some()) && !self.session.ignores_departure() {
             self.session.ending.cancel();
         }
         self.track_departure();
@@ -306,6 +306,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
             if self.pipeline.replies.is_empty() && self.encoding.is_none() {
                 self.answered_writes = self.session.writes();
                 self.session.end_worker_wait();
+                // An enqueue that has waited through a stall may have been refused before its start.
+                self.session.heed_departure();
             }
         }
     }

@@ -20,6 +20,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 const SUSPECTS_MAX: usize = 32;
 /// The least time between the reads of a waiting command.
 const READ_INTERVAL: Duration = Duration::from_millis(100);
+/// A long lock explains the failures of a connection's other commands for this long. A pipeline has up to a
+/// thousand of them, so some always fail just before their own keys are released.
+const AFTERMATH: Duration = Duration::from_secs(5);
 
 /// The waits of one command for long locks.
 pub(super) struct LongLockWait<'a> {
@@ -73,13 +76,23 @@ impl<'a> LongLockWait<'a> {
         }
         let detector = session.store().sockets().detector();
         let stall_end = detector.last_end();
-        let key = search.await?;
+        let key = search.await;
+        if key.is_none() && session.met_long_lock_at.get().is_none_or(|time| time.elapsed() >= AFTERMATH) {
+            return None;
+        }
+        let release = async {
+            let Some(key) = &key else {
+                sleep(READ_INTERVAL).await;
+                return true;
+            };
+            await_release(session, key).await
+        };
         let ends_at = *self.ends_at.get_or_insert_with(|| Instant::now() + DELAY_WAIT_MAX);
         let is_released = tokio::select! {
             biased;
             () = session.ending.cancelled() => false,
             () = sleep_until(ends_at) => false,
-            is_released = await_release(session, &key) => is_released,
+            is_released = release => is_released,
         };
         if !is_released || !session.is_known_connected() {
             return None;
@@ -127,6 +140,7 @@ async fn await_release(session: &Session, key: &Key) -> bool {
     let store = session.store();
     loop {
         let started = Instant::now();
+        session.met_long_lock_at.set(Some(started));
         let read = vec![Command::Key(KeyCommand::Observe)];
         let start_by = started + store.config().wait_max;
         let result = store.execute(&caller, &keyspace, key.clone(), read, start_by).await;

@@ -3,7 +3,7 @@
 //! Invariant (I-425): a command outwaits an outage only within a raised `max_wait`, if it follows a
 //! [removal](super::session::removals), or if its client is a [worker](super::session::workers). It is
 //! repeated only after a failure without effect, and only while its client is connected or if it stores
-//! a job of Sidekiq or Huey again.
+//! a job of Sidekiq, Huey or Dramatiq again.
 
 use super::session::Session;
 use super::session::removals::Sequel;
@@ -72,6 +72,7 @@ impl<'a> OutageWait<'a> {
     ) -> Option<Instant> {
         if error.is_damaged_key() {
             // Only a repair ends that, and the key's other writers must see their own errors meanwhile.
+            self.session.heed_departure();
             if !self.session.is_known_connected() {
                 return None;
             }
@@ -131,7 +132,7 @@ impl<'a> OutageWait<'a> {
             Cause::DiskFull if !session.is_known_connected() => false,
             Cause::DiskFull if sequel == Sequel::DueJob => session.removals.holds_due_job.get(),
             Cause::DiskFull => matches!(sequel, Sequel::ReturnedJob | Sequel::JobRecord),
-            Cause::Overloaded if sequel.has_only_copy() => true,
+            Cause::Overloaded | Cause::Busy if sequel.has_only_copy() => true,
             _ => self.is_outage(cause),
         };
         if !may_end {

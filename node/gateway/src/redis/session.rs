@@ -6,7 +6,7 @@
 mod abandonment;
 pub(crate) mod clients;
 mod commands;
-mod dramatiq;
+pub(crate) mod dramatiq;
 pub(crate) mod events;
 mod held_tasks;
 mod info;
@@ -16,6 +16,7 @@ mod limits;
 pub(crate) mod peer_requests;
 pub(crate) mod protected_keys;
 pub(crate) mod pubsub;
+mod recent_ids;
 pub(crate) mod removals;
 mod requests;
 pub(crate) mod sentinel;
@@ -41,9 +42,10 @@ use anser_quic::LogLimiter;
 use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use clients::{ClientInfo, Clients};
-use held_tasks::{HeldTasks, RecentIds};
+use held_tasks::HeldTasks;
 use key_locks::KeyLocks;
 use pubsub::PubSub;
+use recent_ids::RecentIds;
 use removals::SessionRemovals;
 use sentinel::{ClientOrigin, Sentinel};
 use std::cell::{Cell, RefCell};
@@ -194,6 +196,8 @@ pub(crate) struct Session {
     pub(crate) has_failed_watch: Cell<bool>,
     /// Whether a block or a script is running that tries again for as long as its client is connected.
     pub(crate) has_patient_block: Cell<bool>,
+    /// When one of its commands last began a wait for a [long lock](super::long_locks).
+    pub(crate) met_long_lock_at: Cell<Option<Instant>>,
     /// Whether so many replies are unread that the commands with large replies are refused.
     pub(crate) is_backlogged: Cell<bool>,
     pub(crate) waits: Waits,
@@ -247,6 +251,7 @@ impl Session {
             watch: RefCell::default(),
             has_failed_watch: Cell::new(false),
             has_patient_block: Cell::new(false),
+            met_long_lock_at: Cell::new(None),
             is_backlogged: Cell::new(false),
             removals: SessionRemovals::default(),
             worker: SessionWorker::default(),

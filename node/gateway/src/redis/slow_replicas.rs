@@ -58,10 +58,12 @@ impl Session {
         is_awaited && self.is_linearizable() && self.store().is_slow_without_overload()
     }
 
-    /// Keeps the commands behind a success from failing because slow replicas have made it take `time`.
+    /// Keeps the commands behind a success from failing because slow replicas or a lock have made it take
+    /// `time`. An overloaded node must still shed load.
     pub(crate) fn excuse_slow_success(&self, time: Duration) {
         // They may be of any kind.
-        if time >= SLOW_WRITE_MIN && self.outwaits_slow_replicas(false) {
+        let is_awaited = || self.is_known_waiting() && self.is_linearizable();
+        if time >= SLOW_WRITE_MIN && is_awaited() && !self.store().has_admission_queue() {
             self.waits.restart();
         }
     }

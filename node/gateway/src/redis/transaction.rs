@@ -12,6 +12,7 @@
 //! | `choice`, `executor` | the way in which a block commits, and the attempts that follow it |
 //! | `patience` | the waits of a block's transaction for contention and outages |
 //! | `burial` | the block with which Sidekiq stores a dead job |
+//! | `dramatiq` | the scripts of Dramatiq's workers |
 //! | `per_key`, `pace` | the division of a block by key, its phases, and the keys that run at once |
 //! | `write_order` | the keys that a block without a transaction writes last |
 //! | `call`, `listing` | scripts, their cache, and the scans for their `KEYS` and `SCAN` |
@@ -25,6 +26,7 @@ mod call;
 mod choice;
 mod combined;
 mod commit;
+mod dramatiq;
 mod executor;
 mod failure;
 mod lending;
@@ -43,6 +45,7 @@ mod write_order;
 
 pub(super) use call::{ScriptCall, cached_call};
 pub(super) use commit::{run_compound, run_script_action, run_script_on_key};
+pub(super) use dramatiq::run_worker_call;
 pub(super) use sketches::run_sketch_merge;
 
 use crate::cause::Cause;

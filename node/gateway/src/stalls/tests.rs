@@ -9,6 +9,7 @@ use crate::http::{self, AllowedHosts, ApiConfig, ConnectionSource};
 use crate::redis;
 use crate::store::Store;
 use crate::store::fake::{self, FakeNode};
+use anser_model::KeyspaceId;
 use anser_proto::Tick;
 use anser_proto::client::{Failure, Outcome};
 use std::io::Write;
@@ -224,6 +225,31 @@ fn redis_input_that_waited_never_runs_if_its_library_may_have_given_up_silently(
         }
         assert_eq!(requests(fake), 1);
     });
+}
+
+#[test]
+fn enqueue_of_a_worker_that_has_waited_runs_although_its_client_has_left() {
+    // Its traceback exceeds the first read.
+    let retry = &format!(r#"{{"traceback":"{}","requeue_timestamp":1}}"#, "line".repeat(5000))[..];
+    for (message, stall, further_input, expected) in [
+        (retry, STALL, "", ":1\r\n"),
+        (retry, LONG_STALL, "", ":1\r\n"),
+        (retry, STALL, SET, ""),
+        ("new", STALL, "", ""),
+    ] {
+        run(async |store, fake| {
+            let mut record = fake::record();
+            record.linearizable.insert(KeyspaceId(1));
+            fake.join(record);
+            let mut worker = Client::connect(serve_redis(store));
+            worker.ask(HANDSHAKE).await;
+            let arguments = "enqueue 5 default 1b4e28ba-2fa1-41d2-883f-0016d3cca427 60 60 0 99";
+            worker.send(&format!("EVAL 'return 1' 0 {arguments} '{message}'\r\n{further_input}"));
+            worker.0.shutdown(Shutdown::Write).unwrap();
+            fake.stall(stall);
+            assert_eq!(worker.receive().await, expected, "{} bytes, {stall:?}", message.len());
+        });
+    }
 }
 
 #[test]

@@ -35,6 +35,8 @@ pub(crate) struct FakeNode {
     pub drops_publications: Cell<bool>,
     /// The requests to the membership actor and to other gateways, which get no reply.
     pub unanswered: RefCell<Vec<Envelope>>,
+    /// The members whose gateways can be asked.
+    pub peers: RefCell<Vec<NodeId>>,
     /// The time that each reply takes.
     pub delay: Cell<Duration>,
     /// The time that a write needs. One that has less fails as overloaded near its deadline.
@@ -189,7 +191,7 @@ impl GatewayHost for FakeSession {
     }
 
     fn reachable_members(&self) -> Vec<NodeId> {
-        Vec::new()
+        self.node.peers.borrow().clone()
     }
 
     fn reaches(&self, _: NodeId) -> bool {
@@ -289,6 +291,7 @@ pub(crate) fn run_with(
             published: RefCell::default(),
             drops_publications: Cell::new(false),
             unanswered: RefCell::default(),
+            peers: RefCell::default(),
             delay: Cell::default(),
             is_serving: Cell::new(false),
             are_replicas_up: Cell::new(false),

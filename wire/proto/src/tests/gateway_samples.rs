@@ -18,5 +18,7 @@ pub(super) fn samples() -> Vec<Body> {
         Body::GatewayReply(GatewayReply::Channels(vec!["news".into()])),
         Body::GatewayReply(GatewayReply::TooManyChannels),
         Body::Gateway(GatewayRequest::DescribeSentinel),
+        Body::Gateway(GatewayRequest::FindWorkerId([7; 16])),
+        Body::GatewayReply(GatewayReply::WorkerIdFound(true)),
     ]
 }

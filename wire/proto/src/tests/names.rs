@@ -423,6 +423,7 @@ fn gateway_request_name(request: &GatewayRequest) -> &'static str {
         GatewayRequest::CountSubscribers { .. } => "count subscribers",
         GatewayRequest::ListChannels { .. } => "list channels",
         GatewayRequest::DescribeSentinel => "describe sentinel",
+        GatewayRequest::FindWorkerId(_) => "find worker id",
     }
 }
 
@@ -432,5 +433,6 @@ fn gateway_reply_name(reply: &GatewayReply) -> &'static str {
         GatewayReply::Subscribers(_) => "subscribers",
         GatewayReply::Channels(_) => "channels",
         GatewayReply::TooManyChannels => "too many channels",
+        GatewayReply::WorkerIdFound(_) => "worker id found",
     }
 }

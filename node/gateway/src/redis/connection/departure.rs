@@ -34,8 +34,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
         if self.closing.is_none() && !self.socket.is_end_known() {
             return;
         }
-        if self.socket.is_end_known() {
-            self.session.parted.cancel();
+        if !self.session.ignores_departure() {
+            if self.socket.is_end_known() {
+                self.session.parted.cancel();
+            }
+        } else if !self.pipeline.is_idle() {
+            self.session.removals.has_outlasted_client.set(true);
         }
         let has_finished =
             self.pipeline.is_idle() && (self.closing.is_some() || !self.has_further_commands());

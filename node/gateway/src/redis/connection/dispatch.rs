@@ -6,6 +6,7 @@ use super::pipeline::Pipeline;
 use super::{failed_reads, open_reads};
 use crate::cause::Cause;
 use crate::redis::blocked::OUTAGE_MAX;
+use crate::redis::session::dramatiq::WorkerCall;
 use crate::redis::session::protected_keys::withheld;
 use crate::redis::session::{Session, pubsub};
 use crate::redis::transaction::{self, MultiBlock};
@@ -116,6 +117,19 @@ impl CommandDispatcher {
                 collect(&action);
             }
         }
+    }
+
+    /// Whether `input` is one [enqueue of a worker](WorkerCall::Enqueue), which no command precedes.
+    pub(super) fn is_only_worker_enqueue(&self, mut input: BytesMut) -> bool {
+        if self.has_command() || self.is_in_block() {
+            return false;
+        }
+        let session = &self.session;
+        let Ok(Some(arguments)) = self.decoder.clone().decode(&mut input) else { return false };
+        let Ok(spec) = anser_resp::lookup(&arguments) else { return false };
+        let action = spec.parse(&arguments, &|| session.store().now_ms(), session.database());
+        let Ok(Action::Script(action)) = action else { return false };
+        input.is_empty() && session.worker_call(&action) == Some(WorkerCall::Enqueue)
     }
 
     /// Dispatches the next command, if possible. `arrival` is the time at which `input` was read.
@@ -318,11 +332,14 @@ impl CommandDispatcher {
                 })
             }
             Action::Transaction(action) => self.control_transaction(action, bytes, arrival, pipeline),
-            Action::Script(action) => {
-                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+            Action::Script(action) => match session.worker_call(&action) {
+                Some(kind) => pipeline.add_barrier(bytes, async move {
+                    transaction::run_worker_call(&session, kind, action, arrival).await
+                }),
+                None => self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
                     Ok(transaction::run_script_action(session, action, session.waits.start_by(arrival)).await)
-                })
-            }
+                }),
+            },
             Action::Connection(action) => {
                 if action == ConnectionAction::Reset {
                     self.transaction = None;

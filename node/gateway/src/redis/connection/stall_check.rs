@@ -5,6 +5,7 @@
 //!
 //! Invariant (I-365): such a command starts only after a brief stall, and only if the input has not ended.
 //! Its client's library must be known to close the connection at a timeout, unless it is only connecting.
+//! The enqueue of a worker always starts, since the worker would acknowledge its job without it (I-644).
 
 use super::RedisConnection;
 use crate::metrics::CloseReason;
@@ -26,6 +27,8 @@ const HANDSHAKE_BYTES_MAX: usize = 4 << 10;
 pub(super) struct StallCheck {
     stall_end: Tick,
     started: Instant,
+    /// Whether every stall since the input arrived was brief.
+    is_brief: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
@@ -52,24 +55,35 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     pub(super) fn check_after_stall(&mut self) {
         let detector = self.session.store().sockets().detector();
         let stall_end = detector.last_end();
-        if self.closing.is_some()
+        let is_brief = detector.was_brief() && self.stall_check.as_ref().is_none_or(|check| check.is_brief);
+        if self.stall_check.as_ref().is_none_or(|check| check.stall_end != stall_end) {
+            self.stall_check = Some(Box::new(StallCheck { stall_end, started: Instant::now(), is_brief }));
+        }
+        let is_due = self.stall_check_deadline().is_some_and(|deadline| deadline <= Instant::now());
+        let has_seen_all = self.socket.pause().is_some() || !self.is_seeking_end();
+        let has_paused = is_due && has_seen_all;
+        let must_close = self.closing.is_some()
             || (self.session.may_give_up_silently() && !self.has_only_handshake())
             || self.socket.is_end_known()
-            || !detector.was_brief()
-        {
+            || (has_paused && !is_brief);
+        if must_close && self.has_only_worker_enqueue() {
+            self.session.ignore_departure();
+        } else if must_close {
             self.stall_check = None;
             self.closing.get_or_insert(CloseReason::Stall);
             return self.pipeline.halt();
         }
-        if self.stall_check.as_ref().is_none_or(|check| check.stall_end != stall_end) {
-            self.stall_check = Some(Box::new(StallCheck { stall_end, started: Instant::now() }));
-        }
-        let is_due = self.stall_check_deadline().is_some_and(|deadline| deadline <= Instant::now());
-        let has_seen_all = self.socket.pause().is_some() || !self.is_seeking_end();
-        if is_due && has_seen_all && self.input_watch.renew(stall_end) {
+        if (must_close || has_paused) && self.input_watch.renew(stall_end) {
             self.stall_check = None;
             self.session.waits.restart();
         }
+    }
+
+    fn has_only_worker_enqueue(&self) -> bool {
+        self.closing.is_none()
+            && self.pipeline.is_idle()
+            && !self.session.may_give_up_silently()
+            && self.dispatcher.is_only_worker_enqueue(self.socket.copy_input(CHECKED_BYTES_MAX))
     }
 
     /// Whether the waiting commands only set up the connection. Its library has not named itself yet then.

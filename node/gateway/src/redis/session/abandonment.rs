@@ -4,6 +4,7 @@
 //! writes may need the same.
 
 use super::Session;
+use super::dramatiq::enqueued_keys;
 use crate::store::{
     Abandonment, GiveWaySignal, KeyClaim, Persistence, StoreError, WriteKind, WriteSet, WriteTarget,
 };
@@ -42,7 +43,8 @@ impl Session {
                 (keys, _) => keys.iter().for_each(|key| add(key, WriteKind::Other)),
             },
             Action::Script(ScriptAction::Eval { keys, arguments, is_read_only: false, .. }) => {
-                for key in keys.iter().filter_map(|name| Key::new(name.clone()).ok()) {
+                let declared = keys.iter().filter_map(|name| Key::new(name.clone()).ok());
+                for key in declared.chain(enqueued_keys(keys, arguments)) {
                     add(&key, WriteKind::Other);
                 }
                 writes.payload_bytes += arguments.iter().map(|argument| argument.len()).sum::<usize>();
@@ -91,14 +93,15 @@ impl Session {
     }
 
     /// Whether the client has left, and another client's write has waited for long. A large barrier must then
-    /// end, unless it has destroyed data.
+    /// end, unless it has destroyed data or holds a job.
     pub(crate) fn must_give_way(&self) -> bool {
-        self.give_way.is_raised()
+        self.give_way.is_raised() && !self.ignores_departure()
     }
 
     /// The signal for [`Session::must_give_way`], if the running barrier is large.
     pub(crate) fn give_way_signal(&self) -> Option<GiveWaySignal> {
-        self.barrier_writes.borrow().is_large().then(|| self.give_way.clone())
+        let may_give_way = self.barrier_writes.borrow().is_large() && !self.ignores_departure();
+        may_give_way.then(|| self.give_way.clone())
     }
 
     /// See [`Abandonment::awaited_keys`].

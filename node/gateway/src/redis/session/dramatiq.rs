@@ -8,17 +8,33 @@ use super::libraries::{UUID_BYTES, contains, uuids};
 use crate::lock::lock;
 use anser_model::Key;
 use anser_model::types::operation::{Command, KeyCommand, ListCommand, StringCommand};
+use anser_resp::ScriptAction;
 use bytes::Bytes;
 
 /// The operations that only a worker calls.
-const WORKER_OPERATIONS: [&[u8]; 3] = [b"fetch", b"ack", b"nack"];
+const WORKER_OPERATIONS: [&[u8]; 4] = [FETCH, b"ack", b"nack", REQUEUE];
+const FETCH: &[u8] = b"fetch";
 const ENQUEUE: &[u8] = b"enqueue";
+const REQUEUE: &[u8] = b"requeue";
 /// An option that a message gets when it fails.
 const RETRY_OPTION: &[u8] = br#""requeue_timestamp":"#;
+/// The ends of the two keys of a queue: the list of IDs, and the hash of messages.
+const QUEUE_SUFFIXES: [&[u8]; 2] = [b"", b".msgs"];
 /// The end of the list that announces a group's completion.
 const BARRIER_EVENTS: &[u8] = b"@events";
 /// Most digits of the number of a group's remaining jobs.
 const BARRIER_DIGITS_MAX: usize = 10;
+
+/// What a worker does with a script.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WorkerCall {
+    /// It adds a retry, a successor or a message that has become due.
+    Enqueue,
+    /// It returns the messages that it has fetched, since it stops or a fetch has failed.
+    Requeue,
+    /// It fetches messages, or acknowledges one.
+    Other,
+}
 
 /// The operation and the process of a call, if its arguments are those of Dramatiq.
 fn parse(arguments: &[Bytes]) -> Option<(&[u8], u128)> {
@@ -28,6 +44,21 @@ fn parse(arguments: &[Bytes]) -> Option<(&[u8], u128)> {
         return None;
     }
     Some((operation, uuids(process).next()?))
+}
+
+/// Whether a call fetches messages. If its reply is not read, those wait until their worker is restarted.
+pub(crate) fn is_fetch(arguments: &[Bytes]) -> bool {
+    matches!(parse(arguments), Some((FETCH, _)))
+}
+
+/// The keys of the queue to which a call adds a message, if any. The script declares only their namespace.
+pub(super) fn enqueued_keys(keys: &[Bytes], arguments: &[Bytes]) -> Vec<Key> {
+    let ([namespace], [_, _, queue, ..]) = (keys, arguments) else { return Vec::new() };
+    if !matches!(parse(arguments), Some((ENQUEUE, _))) {
+        return Vec::new();
+    }
+    let names = QUEUE_SUFFIXES.map(|suffix| [namespace, &b":"[..], queue, suffix].concat());
+    names.into_iter().filter_map(|name| Key::new(name).ok()).collect()
 }
 
 /// Whether a request counts down the barrier of a group, or announces its end. The group's callback never
@@ -63,9 +94,30 @@ impl Session {
 
     /// Whether a worker enqueues a message with a script. A retry shows that by itself, also at a node that
     /// has not seen its worker.
-    pub(crate) fn continues_dramatiq_job(&self, arguments: &[Bytes]) -> bool {
+    fn continues_dramatiq_job(&self, arguments: &[Bytes]) -> bool {
         let Some((ENQUEUE, process)) = parse(arguments) else { return false };
         lock(&self.service.dramatiq_workers).contains(process)
             || arguments.last().is_some_and(|message| contains(message, RETRY_OPTION))
+    }
+
+    /// Whether a call is the enqueue of a worker that another node has seen. It then counts as one here too.
+    pub(crate) async fn adopt_dramatiq_worker(&self, arguments: &[Bytes]) -> bool {
+        let Some((ENQUEUE, process)) = parse(arguments) else { return false };
+        let is_worker = self.does_peer_know(process).await;
+        if is_worker {
+            lock(&self.service.dramatiq_workers).add(vec![process]);
+        }
+        is_worker
+    }
+
+    /// `None` unless the action is the call of a worker that still waits, in a linearizable keyspace.
+    pub(crate) fn worker_call(&self, action: &ScriptAction) -> Option<WorkerCall> {
+        let ScriptAction::Eval { arguments, is_read_only: false, .. } = action else { return None };
+        let call = match parse(arguments)?.0 {
+            ENQUEUE => self.continues_dramatiq_job(arguments).then_some(WorkerCall::Enqueue)?,
+            REQUEUE => WorkerCall::Requeue,
+            _ => WorkerCall::Other,
+        };
+        (self.is_linearizable() && self.is_known_waiting()).then_some(call)
     }
 }

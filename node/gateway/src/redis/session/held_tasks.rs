@@ -7,20 +7,28 @@
 
 use super::Session;
 use super::libraries::{is_huey_key, pushed_huey_task, uuids};
+use super::recent_ids::RecentIds;
 use crate::lock::lock;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
 use anser_resp::Frame;
-use foldhash::HashSet;
+use flate2::bufread::{GzDecoder, ZlibDecoder};
+use std::borrow::Cow;
+use std::io::Read;
 use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// An ID is remembered until at least this many of its kind have followed its reply.
-const GENERATION_IDS: usize = 1 << 15;
 /// The writes of a task's outcome follow the deletion of its revocation within this time. A producer can send
 /// that deletion too, and must not pass a quota for longer.
 const OUTCOME_DELAY_MAX: Duration = Duration::from_secs(30);
+/// The first bytes of a task that Huey has compressed with gzip, and with zlib.
+const GZIP_START: u8 = 0x1f;
+const ZLIB_START: u8 = 0x78;
+/// A task's own ID stands within this many bytes.
+const HEADER_BYTES_MAX: u64 = 1 << 10;
+/// Most bytes of a compressed task that are searched for its successors.
+const INFLATED_BYTES_MAX: u64 = 16 << 20;
 
 /// The IDs of recent tasks, for all connections of the node. No kind evicts another.
 #[derive(Default)]
@@ -31,23 +39,9 @@ pub(super) struct HeldTasks {
     successors: Mutex<RecentIds>,
 }
 
-/// Two generations of IDs. Each holds at most [`GENERATION_IDS`], and those of one further reply.
-#[derive(Default)]
-pub(super) struct RecentIds {
-    current: HashSet<u128>,
-    previous: HashSet<u128>,
-}
-
-impl RecentIds {
-    pub(super) fn add(&mut self, ids: Vec<u128>) {
-        if self.current.len() >= GENERATION_IDS {
-            self.previous = std::mem::take(&mut self.current);
-        }
-        self.current.extend(ids);
-    }
-
+impl HeldTasks {
     pub(super) fn contains(&self, id: u128) -> bool {
-        self.current.contains(&id) || self.previous.contains(&id)
+        [&self.due, &self.popped, &self.successors].into_iter().any(|ids| lock(ids).contains(id))
     }
 }
 
@@ -56,7 +50,7 @@ impl Session {
     pub(crate) fn record_due_tasks(&self, tasks: &[Frame]) {
         self.removals.has_taken_huey_tasks.set(true);
         let id = |task: &Frame| match task {
-            Frame::Bulk(task) => uuids(task).next(),
+            Frame::Bulk(task) => task_id(task),
             _ => None,
         };
         let ids = tasks.iter().filter_map(id).collect();
@@ -73,7 +67,8 @@ impl Session {
             _ => None,
         };
         if let Some(task) = task {
-            let mut ids = uuids(task);
+            let task = inflated(task, INFLATED_BYTES_MAX);
+            let mut ids = uuids(&task);
             let own = Vec::from_iter(ids.next());
             let others = ids.collect();
             lock(&self.service.held_tasks.popped).add(own);
@@ -103,13 +98,35 @@ impl Session {
     /// Whether a command is a consumer's push of a task.
     pub(super) fn pushes_held_task(&self, key: &Key, command: &Command) -> bool {
         let Some(task) = pushed_huey_task(key, command) else { return false };
-        if self.is_huey_consumer() {
-            return true;
-        }
-        let Some(id) = uuids(task).next() else { return false };
-        let HeldTasks { due, popped, successors } = &*self.service.held_tasks;
-        [due, popped, successors].into_iter().any(|ids| lock(ids).contains(id))
+        self.is_huey_consumer() || task_id(task).is_some_and(|id| self.service.held_tasks.contains(id))
     }
+
+    /// Whether a request pushes a task that another node has handed over. It then counts as held here too.
+    pub(crate) async fn adopt_held_task(&self, key: &Key, commands: &[Command]) -> bool {
+        let [command] = commands else { return false };
+        let Some(id) = pushed_huey_task(key, command).and_then(task_id) else { return false };
+        let is_held = self.does_peer_know(id).await;
+        if is_held {
+            lock(&self.service.held_tasks.popped).add(vec![id]);
+        }
+        is_held
+    }
+}
+
+/// The first UUID of a task is its own ID.
+fn task_id(task: &[u8]) -> Option<u128> {
+    uuids(&inflated(task, HEADER_BYTES_MAX)).next()
+}
+
+/// The start of a compressed task's content, or the whole of any other task.
+fn inflated(task: &[u8], bytes_max: u64) -> Cow<'_, [u8]> {
+    let mut content = Vec::new();
+    let result = match task.first() {
+        Some(&GZIP_START) => GzDecoder::new(task).take(bytes_max).read_to_end(&mut content),
+        Some(&ZLIB_START) => ZlibDecoder::new(task).take(bytes_max).read_to_end(&mut content),
+        _ => return Cow::Borrowed(task),
+    };
+    result.map_or(Cow::Borrowed(task), |_| Cow::Owned(content))
 }
 
 #[cfg(test)]
@@ -117,16 +134,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn backlog_is_kept_until_a_generation_of_ids_has_followed() {
-        let generation = GENERATION_IDS as u128;
-        let backlog = 3 * generation;
-        let mut ids = RecentIds::default();
-        ids.add((0..backlog).collect());
-        for id in backlog..backlog + generation {
-            ids.add(vec![id]);
+    fn inflation_is_bounded_and_leaves_other_tasks_alone() {
+        let mut task = Vec::new();
+        let zeros = std::io::repeat(0).take(4 * HEADER_BYTES_MAX);
+        flate2::read::GzEncoder::new(zeros, flate2::Compression::best()).read_to_end(&mut task).unwrap();
+        assert_eq!(inflated(&task, HEADER_BYTES_MAX).len() as u64, HEADER_BYTES_MAX);
+        for other in [&b""[..], b"plain", b"xylophone", &task[..task.len() / 2]] {
+            assert_eq!(inflated(other, INFLATED_BYTES_MAX), other);
         }
-        assert!((0..backlog + generation).all(|id| ids.contains(id)));
-        ids.add(Vec::new());
-        assert_eq!([backlog - 1, backlog].map(|id| ids.contains(id)), [false, true]);
     }
 }

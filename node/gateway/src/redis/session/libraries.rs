@@ -87,8 +87,7 @@ pub(super) fn is_huey_queue(key: &Key) -> bool {
     key.as_bytes().starts_with(HUEY_QUEUE)
 }
 
-/// The UUIDs in a text. In a task of Huey, the first is its own ID, and its successors' are among the others.
-/// A compressed task shows none.
+/// The UUIDs in a text.
 pub(super) fn uuids(bytes: &[u8]) -> impl Iterator<Item = u128> {
     bytes.windows(UUID_BYTES).filter_map(|text| {
         let groups = || text.split(|byte| *byte == b'-');

@@ -37,6 +37,9 @@ async fn answer(service: &RedisService, request: &GatewayRequest) -> Option<Gate
         GatewayRequest::ListChannels { keyspace, pattern } => {
             Some(census::list_locally(&Audience::new(service, *keyspace), pattern.as_ref()).await)
         }
+        GatewayRequest::FindWorkerId(id) => {
+            Some(GatewayReply::WorkerIdFound(service.knows_worker_id(u128::from_be_bytes(*id))))
+        }
     }
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct SessionRemovals {
     pub(crate) waiting_writes: Cell<usize>,
     /// Whether one of those has [outlasted its client](Session::outlasts_client).
     pub(crate) has_outlasted_client: Cell<bool>,
+    /// Whether its running call [continues as if its client waited](Session::ignores_departure).
+    pub(super) is_departure_ignored: Cell<bool>,
     /// Whether it has asked for tasks, as only [Huey's consumers](super::held_tasks) do.
     pub(super) has_taken_huey_tasks: Cell<bool>,
     /// When it last seemed to finish a task of Huey.
@@ -71,7 +73,7 @@ pub(crate) enum Sequel {
     Block,
     /// The block with which Celery records a job that it has popped on another connection, or the push of
     /// that job's retry, successor or chord. Also RQ's record that a job has returned, and the lock or
-    /// rate limit of a task of Huey, and a message that a worker of Dramatiq enqueues.
+    /// rate limit of a task of Huey, and any script of a worker of Dramatiq.
     JobRecord,
 }
 
@@ -203,7 +205,10 @@ impl Session {
     pub(super) fn supports_worker(&self, key: &Key, commands: &[Command]) -> bool {
         let mut additions = commands.iter().filter(|command| command.stores_data()).peekable();
         let is_of_job = |command| {
-            ends_rq_job(key, command) || guards_huey_task(key, command) || stores_huey_outcome(key, command)
+            continues_celery_task(command)
+                || ends_rq_job(key, command)
+                || guards_huey_task(key, command)
+                || stores_huey_outcome(key, command)
         };
         additions.peek().is_some()
             && (self.writes_as_huey_consumer(key)
@@ -218,12 +223,33 @@ impl Session {
         counts_sidekiq_dead_set(key, commands) && self.has_host_popped()
     }
 
-    /// Whether a write continues if its client leaves. Sidekiq gives up after 5 s, and drops the job. The
-    /// connections of such clients must leave room for others.
+    /// Whether a write continues if its client leaves. Sidekiq gives up after 5 s, and drops the job.
     pub(crate) fn outlasts_client(&self, sequel: Sequel) -> bool {
+        sequel == Sequel::ReturnedJob && self.has_spare_connections()
+    }
+
+    /// Whether the running call must not learn that its client has left. Unlike a plain write, a script has
+    /// many waits that would end for that reason.
+    pub(crate) fn ignores_departure(&self) -> bool {
+        self.removals.is_departure_ignored.get()
+            && self.has_spare_connections()
+            && !self.service.clients.is_dismissed(&self.client)
+    }
+
+    /// Begins [`Session::ignores_departure`].
+    pub(crate) fn ignore_departure(&self) {
+        self.removals.is_departure_ignored.set(true);
+    }
+
+    /// Ends [`Session::ignores_departure`].
+    pub(crate) fn heed_departure(&self) {
+        self.removals.is_departure_ignored.set(false);
+    }
+
+    /// The connections of clients that have left must leave room for others.
+    fn has_spare_connections(&self) -> bool {
         let connections_max = self.store().config().connections_max;
-        let spare_connections = connections_max / SPARE_CONNECTIONS_PARTS;
-        sequel == Sequel::ReturnedJob && self.service.clients.count() + spare_connections < connections_max
+        self.service.clients.count() + connections_max / SPARE_CONNECTIONS_PARTS < connections_max
     }
 
     /// Records that a write which [outlasts its client](Session::outlasts_client) continues.

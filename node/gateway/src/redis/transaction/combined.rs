@@ -388,6 +388,9 @@ fn claim_undeclared_keys(plan: &Plan<'_>, fork: &Workspace, verdict: Verdict) ->
     match plan.session.claim_keys(&writes) {
         KeyClaim::Granted => Ok(PlanEnding::Complete(verdict)),
         KeyClaim::Preceded => Ok(PlanEnding::Preceded(writes)),
+        // An enqueue of Dramatiq claims its queue from the start. A worker's other writes only record its
+        // heartbeat, or move the messages that still exist.
+        KeyClaim::Overtaken if plan.session.ignores_departure() => Ok(PlanEnding::Complete(verdict)),
         KeyClaim::Overtaken => Err(StoreError::refused(Cause::Overloaded, OVERTAKEN).into()),
     }
 }

@@ -14,6 +14,7 @@ use super::room_wait::RoomWait;
 use super::{combined, request, revision};
 use crate::redis::outages::OutageWait;
 use crate::redis::requeue::requeue_unless_awaited;
+use crate::redis::session::dramatiq::is_fetch;
 use crate::redis::session::libraries::{is_celery_chord, is_huey_schedule};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::removals::{Removal, Sequel};
@@ -113,11 +114,14 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let _job_write = (may_write && session.is_linearizable()).then(|| session.begin_job_write());
     let schedule = call.schedule().filter(|_| session.is_linearizable());
     session.record_dramatiq_call(call.arguments());
-    let continues_job = session.continues_dramatiq_job(call.arguments());
-    let sequel = if continues_job { Sequel::JobRecord } else { Sequel::Nothing };
+    let is_of_worker = session.is_of_dramatiq_worker(call.arguments());
+    let mut sequel = if is_of_worker { Sequel::JobRecord } else { Sequel::Nothing };
+    // Even a fetch that is in time must not commit without its client.
+    let needs_client = is_fetch(call.arguments()) && !session.may_give_up_silently();
+    let overdue_since = needs_client.then(|| session.store().stamp());
     let items = [Item::Script(call)];
     let attempt = async |start_by| {
-        let plan = Plan::new(session, &items, start_by);
+        let plan = Plan { overdue_since, ..Plan::new(session, &items, start_by) };
         match &schedule {
             Some((key, due_by)) => Box::pin(take_due_jobs(plan, key, *due_by)).await,
             None => only_reply(on_copies(&plan, key.as_ref()).await),
@@ -126,6 +130,13 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let mut result = attempt(start_by).await;
     if result.is_err() {
         result = Box::pin(session.repeat_after_stall(result, attempt)).await;
+        if let (Sequel::Nothing, [Item::Script(call)]) = (sequel, &items)
+            && result.as_ref().is_err_and(StoreError::is_refused_addition)
+            && Box::pin(session.adopt_dramatiq_worker(call.arguments())).await
+        {
+            sequel = Sequel::JobRecord;
+            result = Box::pin(attempt(session.waits.start_by(Instant::now()))).await;
+        }
         let mut room_wait = RoomWait::new(session);
         while result.as_ref().is_err_and(StoreError::is_refused_addition)
             && key.as_ref().is_some_and(is_celery_chord)

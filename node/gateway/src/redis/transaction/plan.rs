@@ -165,7 +165,7 @@ pub(super) struct Plan<'a> {
     /// A batch waits for locks, and restarts, for this much longer.
     pub lock_wait: Duration,
     /// If its usual time has ended in a wait for locks: the time of its first attempt, which remains its
-    /// priority. It then commits only while its client is connected.
+    /// priority. It then commits only while its client is connected. A worker's fetch has it from the start.
     pub overdue_since: Option<Hlc>,
     /// If set, it ends the wait for a write in doubt, instead of the client's departure.
     pub give_up: Option<&'a CancellationToken>,

@@ -160,10 +160,14 @@ struct Client<'a> {
 }
 
 impl Client<'_> {
-    async fn call(&mut self, request: Request) -> Frame {
+    async fn send(&mut self, request: Request) {
         let mut encoded = BytesMut::new();
         Frame::Array(request.into_iter().map(Frame::Bulk).collect()).encode(Protocol::Resp2, &mut encoded);
         self.stream.write_all(&encoded).await.unwrap();
+    }
+
+    async fn call(&mut self, request: Request) -> Frame {
+        self.send(request).await;
         self.read().await
     }
 

@@ -35,13 +35,20 @@ impl CommandGroup {
     async fn finish(
         self,
         session: &Session,
-        sequel: Sequel,
+        mut sequel: Sequel,
         mut result: Result<Vec<Reply>, StoreError>,
     ) -> Finished {
         if result.is_err() {
             let attempt = async |start_by| {
                 session.execute_in_order(self.key.clone(), self.commands.clone(), start_by, None).await
             };
+            if sequel == Sequel::Nothing
+                && result.as_ref().is_err_and(StoreError::is_refused_addition)
+                && Box::pin(session.adopt_held_task(&self.key, &self.commands)).await
+            {
+                sequel = Sequel::ReturnedJob;
+                result = Box::pin(attempt(session.waits.start_by(Instant::now()))).await;
+            }
             // A request that has not started has met no lock, and an overloaded node needs no further peeks.
             let has_started = result.as_ref().err() != Some(&StoreError::WaitedTooLong);
             let suspects = if has_started { slice::from_ref(&self.key) } else { &[] };

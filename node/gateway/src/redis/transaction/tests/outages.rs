@@ -1,6 +1,7 @@
 //! Tests of pops, moves and blocks while the replicas fail. Time is virtual.
 
 mod contention;
+mod dramatiq;
 mod full_disks;
 mod in_doubt;
 mod long_locks;
@@ -64,6 +65,8 @@ enum Health {
     LocksFailUntil(Onset, Instant),
     /// A large transaction holds every key until this time. Peeks succeed, and other requests have this fate.
     LockedUntil(Onset, Instant),
+    /// Every request but a peek is refused for overload until this time.
+    OverloadedUntil(Instant),
 }
 
 /// The failures of the replicas.
@@ -92,6 +95,10 @@ impl Outage {
         self.health.replace(Health::LockedUntil(onset, Instant::now() + Duration::from_secs(seconds)));
     }
 
+    fn overload(&self, seconds: u64) {
+        self.health.replace(Health::OverloadedUntil(Instant::now() + Duration::from_secs(seconds)));
+    }
+
     fn has_long_lock(&self) -> bool {
         matches!(*self.health.borrow(), Health::LockedUntil(_, end) if Instant::now() < end)
     }
@@ -113,6 +120,7 @@ impl Outage {
         let ClientRequest::Execute(execute) = request else { return None };
         let is_commit = matches!(execute.request.transaction(), Some(TransactionCommand::Commit { .. }));
         let is_lock = execute.request.new_claim().is_some();
+        let is_peek = execute.request.commands.iter().all(Command::is_peek);
         let mut health = self.health.borrow_mut();
         match *health {
             Health::Up => None,
@@ -126,10 +134,9 @@ impl Outage {
                 self.has_granted_lock.update(|has_granted| has_granted || is_lock);
                 None
             }
-            Health::LockedUntil(onset, end) => {
-                let waits = !execute.request.commands.iter().all(Command::is_peek);
-                (waits && Instant::now() < end).then_some(onset)
-            }
+            Health::LockedUntil(..) | Health::OverloadedUntil(_) if is_peek => None,
+            Health::LockedUntil(onset, end) => (Instant::now() < end).then_some(onset),
+            Health::OverloadedUntil(end) => (Instant::now() < end).then_some(Onset::UnseenContention),
             Health::DownUntil(end) => (Instant::now() < end).then_some(Onset::Refusal),
         }
     }

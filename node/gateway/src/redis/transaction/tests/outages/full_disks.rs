@@ -4,7 +4,14 @@ use super::super::threads::{Fault, run_with_faults};
 use super::super::{Request, eval};
 use super::requeue::{TAKE_ALL, take_due_jobs};
 use super::*;
+use crate::store::fake::FakeNode;
+use anser_model::NodeId;
 use anser_proto::consensus::register::ExecuteRequest;
+use anser_proto::gateway::{GatewayReply, GatewayRequest};
+use anser_proto::{Body, Envelope, Version};
+use flate2::Compression;
+use flate2::read::{GzEncoder, ZlibEncoder};
+use std::io::Read;
 
 /// Runs a test with two connections of redis-py, and a switch that leaves room only for moves.
 fn run_with_disks(test: impl AsyncFnOnce(&mut Client<'_>, &mut Client<'_>, &Cell<bool>)) {
@@ -76,6 +83,71 @@ fn huey_queues_the_retry_and_successor_of_a_popped_task_on_any_connection() {
 }
 
 #[test]
+fn huey_queues_the_retry_and_successor_of_a_compressed_task_on_any_connection() {
+    for uses_zlib in [false, true] {
+        let push = |task: String| {
+            let mut compressed = Vec::new();
+            if uses_zlib {
+                ZlibEncoder::new(task.as_bytes(), Compression::best()).read_to_end(&mut compressed).unwrap();
+            } else {
+                GzEncoder::new(task.as_bytes(), Compression::best()).read_to_end(&mut compressed).unwrap();
+            }
+            vec!["LPUSH".into(), "huey.redis.app".into(), compressed.into()]
+        };
+        run_with_disks(async |worker, pooled, is_full| {
+            worker.call(push(format!("{}{}{}", task(1), "argument".repeat(10_000), task(2)))).await;
+            is_full.set(true);
+            worker.run("BRPOP huey.redis.app 1").await;
+            for (number, passes) in [(1, true), (2, true), (3, false)] {
+                let reply = pooled.call(push(task(number).repeat(10))).await;
+                assert!(if passes { !reply.is_error() } else { is_error(&reply, "OOM") }, "{reply:?}");
+            }
+        });
+    }
+}
+
+/// Answers the question for the ID of task 1 as one of two peers. The other never answers.
+async fn answer_as_peer(fake: &FakeNode, is_known: bool) {
+    fake.peers.replace(vec![NodeId([2; 16]), NodeId([3; 16])]);
+    while fake.unanswered.borrow().is_empty() {
+        sleep(Duration::from_millis(10)).await;
+    }
+    let request = fake.unanswered.borrow_mut().pop().unwrap();
+    let id = u128::from_str_radix(&task_id(1).replace('-', ""), 16).unwrap();
+    assert_eq!(request.body, Body::Gateway(GatewayRequest::FindWorkerId(id.to_be_bytes())));
+    let body = Body::GatewayReply(GatewayReply::WorkerIdFound(is_known));
+    let reply = Envelope { from: request.to, to: request.from, body, ..request };
+    fake.mailboxes.get(0).unwrap().push(vec![reply]);
+}
+
+#[test]
+fn write_of_a_worker_passes_if_another_node_knows_its_id() {
+    let writes = [request(&format!("LPUSH huey.redis.app {}", task(1))), dramatiq_call("enqueue", 1, "next")];
+    for write in writes {
+        for is_known in [true, false] {
+            run_with_disks(async |pooled, _, is_full| {
+                tokio::time::resume();
+                is_full.set(true);
+                let ((), reply) =
+                    tokio::join!(answer_as_peer(pooled.fake, is_known), pooled.call(write.clone()));
+                assert!(if is_known { !reply.is_error() } else { is_error(&reply, "OOM") }, "{reply:?}");
+            });
+        }
+    }
+}
+
+#[test]
+fn peers_are_not_asked_for_an_id_before_protocol_7() {
+    run_with_disks(async |pooled, _, is_full| {
+        pooled.fake.peers.replace(vec![NodeId([2; 16])]);
+        pooled.fake.cluster_version.set(Version::SIX);
+        is_full.set(true);
+        check_writes(pooled, &[("LPUSH huey.redis.app TASK", 1, false)]).await;
+        assert!(pooled.fake.unanswered.borrow().is_empty());
+    });
+}
+
+#[test]
 fn huey_stores_the_delay_lock_and_result_of_a_task_from_another_node() {
     run_with_disks(async |worker, _, is_full| {
         is_full.set(true);
@@ -125,19 +197,14 @@ fn consumer_of_huey_writes_any_of_its_keys_and_a_producer_does_not() {
 }
 
 #[test]
-fn retry_and_successor_of_celery_wait_for_space_and_a_new_task_does_not() {
-    for (retries, parent, waits) in [(0, "null", false), (1, "null", true), (0, r#""7d3a""#, true)] {
+fn retry_and_successor_of_celery_pass_and_a_new_task_is_refused() {
+    for (retries, parent, passes) in [(0, "null", false), (1, "null", true), (0, r#""7d3a""#, true)] {
         run_with_disks(async |worker, _, is_full| {
             let message =
                 format!(r#"{{"body": "", "headers": {{"retries": {retries}, "parent_id": {parent}}}}}"#);
             is_full.set(true);
-            let operator = async {
-                sleep(Duration::from_secs(200)).await;
-                is_full.set(false);
-            };
-            let push = worker.call(vec!["LPUSH".into(), "celery".into(), message.into()]);
-            let (reply, ()) = tokio::join!(push, operator);
-            assert!(if waits { reply == Frame::Integer(1) } else { is_error(&reply, "OOM") }, "{reply:?}");
+            let reply = worker.call(vec!["LPUSH".into(), "celery".into(), message.into()]).await;
+            assert!(if passes { reply == Frame::Integer(1) } else { is_error(&reply, "OOM") }, "{reply:?}");
         });
     }
 }

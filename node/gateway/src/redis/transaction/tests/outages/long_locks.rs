@@ -4,7 +4,8 @@
 //! is known to wait. It waits with reads.
 
 use super::super::eval;
-use super::{HANDSHAKE, Onset, is_error, popped, request, run, send};
+use super::{HANDSHAKE, Onset, is_error, popped, request, run, run_with, send};
+use crate::config::Config;
 use anser_model::types::operation::{Command, KeyCommand};
 use anser_proto::client::ClientRequest;
 use anser_proto::consensus::limits::KeyLimits;
@@ -102,6 +103,51 @@ fn commands_behind_a_waiting_one_still_run() {
             assert_eq!(worker.read().await, expected);
         }
     });
+}
+
+#[test]
+fn recent_long_lock_explains_the_failure_of_a_key_that_is_free_again() {
+    for (pause_s, succeeds) in [(0, true), (10, false)] {
+        run(async |worker, _, outage| {
+            worker.run(HANDSHAKE).await;
+            outage.hold_long_lock(20);
+            assert_eq!(worker.run("LLEN jobs").await, Frame::Integer(2));
+            sleep(Duration::from_secs(pause_s)).await;
+            outage.overload(3);
+            let reply = worker.run("LLEN jobs").await;
+            assert!(
+                if succeeds { reply == Frame::Integer(2) } else { is_error(&reply, "TRYAGAIN") },
+                "{reply:?}"
+            );
+        });
+    }
+}
+
+#[test]
+fn recent_long_lock_does_not_explain_a_lasting_overload() {
+    run(async |worker, _, outage| {
+        worker.run(HANDSHAKE).await;
+        outage.hold_long_lock(20);
+        worker.run("LLEN jobs").await;
+        outage.overload(100);
+        let reply = timeout(Duration::from_secs(10), worker.run("LLEN jobs")).await.unwrap();
+        assert!(is_error(&reply, "TRYAGAIN"), "{reply:?}");
+    });
+}
+
+#[test]
+fn read_of_many_keys_continues_after_slow_successes_if_its_client_is_known_to_wait() {
+    for is_known_waiting in [true, false] {
+        run_with(Config::default(), async |reader, _, _| {
+            if is_known_waiting {
+                reader.run(HANDSHAKE).await;
+            }
+            reader.fake.delay.set(Duration::from_millis(1500));
+            let keys = Vec::from_iter((0..3000).map(|key| format!("key{key}")));
+            let reply = reader.run(&format!("MGET {}", keys.join(" "))).await;
+            assert_eq!(reply.is_error(), !is_known_waiting, "{reply:?}");
+        });
+    }
 }
 
 #[test]
