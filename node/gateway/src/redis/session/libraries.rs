@@ -204,8 +204,8 @@ pub(super) fn pushed_sidekiq_end(key: &Key, command: &Command) -> Option<End> {
 /// Whether the commands of a block are Celery's record of a job that it has popped. It stores the job in a
 /// hash and indexes it in a sorted set, under one name.
 ///
-/// The record waits for disk space, and is deliberately not a move. The worker would then take the whole
-/// backlog, and acknowledge tasks that fail because they cannot store their states, retries or successors.
+/// Its reply deliberately waits for disk space. The worker would otherwise take the whole backlog, and
+/// acknowledge tasks that fail because they cannot store their states.
 pub(crate) fn records_celery_job(actions: &[Action]) -> bool {
     let [
         Action::Key { command: Command::SortedSet(SortedSetCommand::Add { members, .. }), .. },

@@ -1,6 +1,6 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
-use super::libraries::{deletes_huey_revocation, is_huey_queue, is_worker_key};
+use super::libraries::{deletes_huey_revocation, is_bookkeeping, is_huey_queue, is_worker_key};
 use super::removals::{Sequel, is_push, takes_job};
 use super::workers::is_safe_to_resend;
 use super::{Session, unexpected_reply};
@@ -39,7 +39,8 @@ struct AllowedRequest {
     /// Whether it passes a quota, and may use the room for moves on nearly full disks.
     is_move: bool,
     pushes_due_job: bool,
-    /// Whether it is a linearizable write of RQ or Huey, from the host of a worker.
+    /// Whether it is a linearizable write of RQ or Huey, or Celery's [bookkeeping](is_bookkeeping), from the
+    /// host of a worker.
     is_worker_write: bool,
 }
 
@@ -210,7 +211,8 @@ impl Session {
         let is_move = sequel.is_move() || (is_linearizable_write && self.supports_worker(key, commands));
         let deletes_revocation =
             is_linearizable_write && matches!(commands, [command] if deletes_huey_revocation(key, command));
-        let is_worker_write = is_linearizable_write && is_worker_key(key) && self.is_on_worker_host();
+        let is_worker_write =
+            is_linearizable_write && (is_worker_key(key) || is_bookkeeping(key)) && self.is_on_worker_host();
         Ok(AllowedRequest {
             caller,
             keyspace,

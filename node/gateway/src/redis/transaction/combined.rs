@@ -70,7 +70,7 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
     let session = plan.session;
     let mut listing = CallListing::new(session);
     let mut deadline = Deadline::new(session, plan.start_by);
-    let mut purpose = Purpose::Commit;
+    let mut purpose = if plan.is_move { Purpose::Move } else { Purpose::Commit };
     let mut lock_wait = LongLockWait::new(session);
     let mut slow_wait = SlowReplicaWait::default();
     let mut room_wait = RoomWait::new(session);
@@ -88,7 +88,8 @@ pub(super) async fn commit(plan: &Plan<'_>) -> Result<Verdict, Failure> {
             if let Some(refusal) = first_refusal.take() {
                 return Err(Failure::Store(*refusal));
             }
-            if purpose == Purpose::Commit {
+            // The record of a job only overwrites its early copy, but must wait for room nevertheless.
+            if purpose == Purpose::Commit && !session.is_recording_job() {
                 first_refusal = Some(Box::new(error.clone()));
                 purpose = Purpose::Move;
                 deadline.extend();

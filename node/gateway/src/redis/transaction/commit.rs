@@ -25,6 +25,7 @@ use anser_evaluator::KeyStep;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Rejection, Score};
 use anser_resp::{Compound, Frame, ScriptAction};
+use std::cell::Cell;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -114,14 +115,15 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let _job_write = (may_write && session.is_linearizable()).then(|| session.begin_job_write());
     let schedule = call.schedule().filter(|_| session.is_linearizable());
     session.record_dramatiq_call(call.arguments());
-    let is_of_worker = session.is_of_dramatiq_worker(call.arguments());
-    let mut sequel = if is_of_worker { Sequel::JobRecord } else { Sequel::Nothing };
+    // A worker's calls are moves at once. The calls of a refused batch would run alone, and contend.
+    let is_of_worker = Cell::new(session.is_of_dramatiq_worker(call.arguments()));
     // Even a fetch that is in time must not commit without its client.
     let needs_client = is_fetch(call.arguments()) && !session.may_give_up_silently();
     let overdue_since = needs_client.then(|| session.store().stamp());
     let items = [Item::Script(call)];
     let attempt = async |start_by| {
-        let plan = Plan { overdue_since, ..Plan::new(session, &items, start_by) };
+        let plan =
+            Plan { overdue_since, is_move: is_of_worker.get(), ..Plan::new(session, &items, start_by) };
         match &schedule {
             Some((key, due_by)) => Box::pin(take_due_jobs(plan, key, *due_by)).await,
             None => only_reply(on_copies(&plan, key.as_ref()).await),
@@ -130,11 +132,11 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let mut result = attempt(start_by).await;
     if result.is_err() {
         result = Box::pin(session.repeat_after_stall(result, attempt)).await;
-        if let (Sequel::Nothing, [Item::Script(call)]) = (sequel, &items)
+        if let (false, [Item::Script(call)]) = (is_of_worker.get(), &items)
             && result.as_ref().is_err_and(StoreError::is_refused_addition)
             && Box::pin(session.adopt_dramatiq_worker(call.arguments())).await
         {
-            sequel = Sequel::JobRecord;
+            is_of_worker.set(true);
             result = Box::pin(attempt(session.waits.start_by(Instant::now()))).await;
         }
         let mut room_wait = RoomWait::new(session);
@@ -145,6 +147,7 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
             result = Box::pin(attempt(start_by)).await;
         }
         if may_write {
+            let sequel = if is_of_worker.get() { Sequel::JobRecord } else { Sequel::Nothing };
             let wait = OutageWait::new(session, WorkerScope::BlockedConnections);
             result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
         } else {

@@ -1,6 +1,7 @@
 //! The transactions of blocks under `[redis] multi = "auto"`, which outwait contention.
 //!
-//! Invariant: a transaction is repeated only after an attempt without effect, and while its client waits.
+//! Invariant: a transaction is repeated only while its client waits, and after an attempt without effect.
+//! The record of a job is the exception, since a second execution leaves the same data.
 
 use super::choice::Outline;
 use super::commit;
@@ -71,14 +72,23 @@ pub(super) async fn commit_required(mut plan: Plan<'_>) -> Result<Verdict, Failu
 
 async fn commit_patiently(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {
     plan.session.has_patient_block.set(true);
-    let result = outwait_contention(plan, deadline).await;
+    let mut early_record = None;
+    let result = outwait_contention(plan, deadline, &mut early_record).await;
     plan.session.has_patient_block.set(false);
-    result
+    early_record.map_or(result, Ok)
 }
 
 /// Commits a plan as a transaction, and tries again after contention while its client waits. Applications do
 /// not expect `EXEC` to fail for that. Not one long deadline, which would also delay the error after a fault.
-async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Result<Verdict, Failure> {
+///
+/// The record of a job that lacks room is stored as a move, with its verdict in `early_record`. The job then
+/// survives its worker. The reply still waits until the same writes succeed as an addition, since the worker
+/// would otherwise take the whole backlog.
+async fn outwait_contention(
+    plan: &mut Plan<'_>,
+    deadline: &Deadline<'_>,
+    early_record: &mut Option<Verdict>,
+) -> Result<Verdict, Failure> {
     let store = plan.session.store();
     let began = store.stamp();
     let mut ends_at = Instant::now() + CONTENTION_WAIT_MAX;
@@ -92,13 +102,20 @@ async fn outwait_contention(plan: &mut Plan<'_>, deadline: &Deadline<'_>) -> Res
     let mut room_wait = RoomWait::new(plan.session);
     let sequel = if may_restart { sequel_of(plan.session, plan.items) } else { Sequel::Nothing };
     loop {
-        let result = commit::across_keys(plan).await;
-        if result.is_ok() {
-            return result;
-        }
+        let result = match commit::across_keys(plan).await {
+            Ok(verdict) if plan.is_move => {
+                plan.is_move = false;
+                *early_record = Some(verdict);
+                Err(StoreError::DiskFull.into())
+            }
+            Ok(verdict) => return Ok(verdict),
+            failed => failed,
+        };
         let has_waited = result.as_ref().is_err_and(Failure::is_contention);
         let lacks_room = matches!(&result, Err(Failure::Store(error)) if error.is_refused_addition());
-        if lacks_room && (sequel == Sequel::JobRecord || (may_restart && is_of_worker(plan))) {
+        if lacks_room && sequel == Sequel::JobRecord && early_record.is_none() && !plan.is_move {
+            plan.is_move = true;
+        } else if lacks_room && (sequel == Sequel::JobRecord || (may_restart && is_of_worker(plan))) {
             if room_wait.pause().await.is_none() {
                 return result;
             }

@@ -158,6 +158,8 @@ pub(super) struct Plan<'a> {
     pub is_final: bool,
     /// Whether it may end without effect if it is large, its client has left, and another write waits for it.
     pub may_give_way: bool,
+    /// Whether it counts as a move from its first attempt on, whatever it adds.
+    pub is_move: bool,
     /// Set for a transaction of a series, which commits only once this is released.
     pub hold: Option<&'a CommitHold>,
     /// No request starts after this time.
@@ -183,6 +185,7 @@ impl<'a> Plan<'a> {
             keeps_verdict: true,
             is_final: false,
             may_give_way: true,
+            is_move: false,
             hold: None,
             start_by,
             lock_wait: LOCK_WAIT,
@@ -214,11 +217,8 @@ impl<'a> Plan<'a> {
 
     /// Whether it counts as a move although it adds data. Celery binds a queue before it pushes a successor.
     /// RQ records each job that it has taken, and drops or fails that job if the record waits for long.
-    /// Dramatiq acknowledges a job even if it could not enqueue its retry or successor.
     pub(super) fn supports_worker(&self) -> bool {
-        if let [Item::Script(call)] = self.items
-            && self.session.is_of_dramatiq_worker(call.arguments())
-        {
+        if self.is_move {
             return true;
         }
         let keys = self.declared_keys();

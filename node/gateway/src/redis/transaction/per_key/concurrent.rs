@@ -18,7 +18,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The pause before the plan of an oversized block runs again.
+const OVERLOAD_PAUSE: Duration = Duration::from_millis(100);
 
 /// The terms on which the plans of a phase commit.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -42,6 +46,25 @@ struct Attempt {
     /// Whether it had all the remaining room.
     is_alone: bool,
     start_by: Instant,
+    /// Whether it has [paused after overload](pause_after_overload).
+    has_paused: bool,
+}
+
+impl Attempt {
+    /// Whether the plan has had no effect, and runs again.
+    fn is_repeated(&self, deadline: &Deadline<'_>) -> bool {
+        // Other plans have extended the deadline while it waited.
+        let has_advanced = self.start_by < deadline.start_by();
+        match self.result {
+            Err(Failure::Store(StoreError::WaitedTooLong)) if has_advanced => true,
+            // The block would stop halfway for a moment of overload.
+            _ => {
+                self.has_paused
+                    && (has_advanced || Instant::now() < deadline.start_by())
+                    && deadline.is_awaited()
+            }
+        }
+    }
 }
 
 impl Shares<'_> {
@@ -66,6 +89,7 @@ impl Shares<'_> {
         let mut advanced_keys = 0;
         let is_pledged = matches!(terms, Terms::Pledged { .. });
         let may_give_way = progress.is_oversized && !is_pledged;
+        let outwaits_overload = may_give_way && self.session.is_linearizable();
         let ample_bytes = self.session.service.limits.workspace.reply_bytes_max / 2;
         // A checked addition has its own room.
         let has_room = |share: &Share| is_pledged && share.key_items().may_add();
@@ -91,13 +115,15 @@ impl Shares<'_> {
                 progress.free_bytes -= room_bytes;
                 running.push(async move {
                     let result = self.commit_share(share, room_bytes, terms, start_by).await;
-                    (share, place, Attempt { result, room_bytes, is_alone, start_by })
+                    let has_paused = outwaits_overload && pause_after_overload(&result).await;
+                    (share, place, Attempt { result, room_bytes, is_alone, start_by, has_paused })
                 });
             }
             let Some((share, place, attempt)) = running.next().await else { break };
             free_weight += share.weight;
             progress.free_bytes += attempt.room_bytes;
             match attempt.result {
+                _ if attempt.is_repeated(deadline) => waiting.push_front((share, place)),
                 Ok(Verdict::WatchFailed) if matches!(terms, Terms::IfAbsent { .. }) => {
                     stored_keys += 1;
                     deadline.extend();
@@ -108,10 +134,6 @@ impl Shares<'_> {
                     is_full |= !progress.record_commit(self.session, share, &answers, has_written);
                     self.finish_share(share, progress, deadline);
                     *place = Some(Ok(answers.into_iter()));
-                }
-                // It has had no effect, and other plans have extended the deadline while it waited.
-                Err(Failure::Store(StoreError::WaitedTooLong)) if attempt.start_by < deadline.start_by() => {
-                    waiting.push_front((share, place))
                 }
                 Err(failure) if failure.lacks_room() && !attempt.is_alone => {
                     postponed.push_back((share, place))
@@ -192,6 +214,16 @@ impl Shares<'_> {
             verdict => Ok(verdict),
         }
     }
+}
+
+/// Pauses if a plan has timed out without effect, or was refused for overload. Returns whether it has. The
+/// plan keeps its weight meanwhile, which slows its block down.
+async fn pause_after_overload(result: &Result<Verdict, Failure>) -> bool {
+    let is_overload = matches!(result, Err(Failure::Store(error)) if error.may_stem_from_lock());
+    if is_overload {
+        sleep(OVERLOAD_PAUSE).await;
+    }
+    is_overload
 }
 
 /// What the failure of a share's plan means for its block.

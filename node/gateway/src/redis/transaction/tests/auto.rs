@@ -147,11 +147,13 @@ fn only_the_block_with_which_a_worker_records_its_job_outwaits_full_disks() {
         assert!(is_error(&recorder.exec(schedule).await, "OOM"));
         let operator = async {
             sleep(Duration::from_secs(200)).await;
-            assert_eq!(stranger.run("EXISTS unacked").await, Frame::Integer(0));
+            assert_eq!(stranger.run("EXISTS unacked").await, Frame::Integer(1), "the job is stored at once");
             is_full.set(false);
         };
-        let (recorded, ()) = tokio::join!(recorder.exec(job_record()), operator);
+        let recording = async { (recorder.exec(job_record()).await, is_full.get()) };
+        let ((recorded, was_full), ()) = tokio::join!(recording, operator);
         assert_eq!(recorded, Frame::Array(vec![Frame::Integer(1); 2]));
+        assert!(!was_full, "the reply waits for space");
     });
 }
 

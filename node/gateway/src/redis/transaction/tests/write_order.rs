@@ -105,6 +105,23 @@ fn removals_without_a_final_transaction_precede_the_pushes() {
 }
 
 #[test]
+fn large_block_outwaits_only_a_brief_overload_of_a_key() {
+    for (seconds, succeeds) in [(1, true), (100, false)] {
+        let ends_at = std::cell::OnceCell::new();
+        let fault = move |execute: &ExecuteRequest| {
+            let is_overloaded =
+                || Instant::now() < *ends_at.get_or_init(|| Instant::now() + Duration::from_secs(seconds));
+            (execute.key.as_bytes() == "c" && is_overloaded()).then_some(Fault::Refusal(Failure::Overloaded))
+        };
+        run_with_faults(fault, async |[mut client, mut other, ..], _| {
+            let reply = client.exec(large_block(request("HSET c state queued"))).await;
+            assert_eq!(reply.is_error(), !succeeds, "{reply:?}");
+            assert_eq!(other.run(COUNT_QUEUES).await, Frame::Integer(if succeeds { 4 } else { 0 }));
+        });
+    }
+}
+
+#[test]
 fn refused_write_withholds_the_queues_of_a_large_block() {
     let fault = |execute: &ExecuteRequest| {
         (execute.key.as_bytes() == "refused").then_some(Fault::Limit(Rejection::CollectionTooLarge))

@@ -369,6 +369,18 @@ fn worker_of_dramatiq_enqueues_on_any_connection_and_a_producer_is_refused() {
 }
 
 #[test]
+fn worker_of_dramatiq_causes_no_refusal() {
+    let fault = |execute: &ExecuteRequest| {
+        assert!(execute.request.is_move() || !execute.request.commands.iter().any(Command::stores_data));
+        None
+    };
+    run_with_faults(fault, async |[mut worker, ..], _| {
+        tokio::time::resume();
+        assert_eq!(worker.call(dramatiq_call("fetch", 1, "10")).await, Frame::Integer(1));
+    });
+}
+
+#[test]
 fn retry_of_dramatiq_outwaits_an_outage() {
     for (message, waits) in [(r#"{"requeue_timestamp":1}"#, true), ("new", false)] {
         run(async |worker, _, outage| {
