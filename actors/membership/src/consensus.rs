@@ -112,6 +112,11 @@ impl Consensus {
         None
     }
 
+    /// Saves a first record that has waited for the cluster version.
+    pub fn on_version_saved(&mut self, cx: &mut Context) {
+        self.first_record.advance(cx, &mut self.store);
+    }
+
     /// Records the ring version in a peer's message.
     pub fn on_contact(&mut self, cx: &Context, from: ReplyTo) {
         self.propagation.on_contact(cx.now, from);

@@ -44,6 +44,8 @@ pub(crate) struct LocalMember {
     pub random: Random,
     /// Once set, no further write can become durable.
     pub disk_failed: bool,
+    /// Whether the node knows of a cluster version that is not durable yet.
+    pub is_version_unsaved: bool,
     /// The adopted ring record, which is the newest durable one.
     record: Option<Arc<Record>>,
     last_seq: u64,
@@ -52,7 +54,14 @@ pub(crate) struct LocalMember {
 impl LocalMember {
     pub fn new(config: MemberConfig) -> LocalMember {
         let random = Random::new(config.random_seed);
-        LocalMember { config, random, disk_failed: false, record: None, last_seq: 0 }
+        LocalMember {
+            config,
+            random,
+            disk_failed: false,
+            is_version_unsaved: false,
+            record: None,
+            last_seq: 0,
+        }
     }
 
     pub fn is_beside_quarantine(&self) -> bool {

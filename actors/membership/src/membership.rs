@@ -240,7 +240,10 @@ impl Components {
                 self.peer_store.on_saved(&mut self.peer_directories);
                 self.confirm_genesis(cx);
             }
-            Feedback::FormatUpgraded(version) => self.versions.on_saved(cx, version),
+            Feedback::FormatUpgraded(version) => {
+                self.versions.on_saved(cx, version);
+                self.consensus.on_version_saved(cx);
+            }
             Feedback::DiskFailed => {
                 cx.local.disk_failed = true;
                 self.consensus.on_disk_failed(cx);

@@ -26,7 +26,7 @@ const POLL_BURST: usize = 32;
 /// The most non-members whose version is remembered.
 const NON_MEMBERS_MAX: usize = 64;
 /// The delay before a failed save of the version is retried.
-const SAVE_RETRY_MS: u64 = 60_000;
+const SAVE_RETRY_MS: u64 = 5_000;
 /// The longest time after `anser init` for which ring changes wait for the cluster version.
 const NEGOTIATION_MS_MAX: u64 = 3000;
 
@@ -89,7 +89,8 @@ impl ProtocolVersions {
     /// Prepares to take the first record from a peer. Returns false while the peer's cluster version is
     /// unknown, or so low that some members could not read what this node writes.
     ///
-    /// The disk serves its requests in order, so the version is published before the record.
+    /// The record is saved only once that version is durable. A full disk may refuse the version and take the
+    /// record, and the node would then serve under older rules, such as without kept replies.
     pub fn enter_through(&mut self, cx: &mut Context, peer: &NodeId) -> bool {
         if !self.peers.contains_key(peer) {
             // A large record can overtake the handshake. A version above the floor has come from a report.
@@ -179,6 +180,7 @@ impl ProtocolVersions {
     fn save(&mut self, cx: &mut Context, version: Version) {
         let version = version.min(cx.local.config.protocol);
         let may_save = !self.is_saving && self.retry_save_at.is_none() && !cx.local.disk_failed;
+        cx.local.is_version_unsaved |= version > self.cluster;
         if version > self.cluster && may_save {
             self.is_saving = true;
             cx.out.disk(DiskRequest::UpgradeFormat(version));
@@ -190,6 +192,7 @@ impl ProtocolVersions {
         self.is_saving = false;
         if version > self.cluster {
             self.cluster = version;
+            cx.local.is_version_unsaved = false;
             cx.out.publish(Fact::ClusterProtocol(version));
         } else {
             self.retry_save_at = Some(cx.now.plus_ms(SAVE_RETRY_MS));

@@ -63,11 +63,14 @@ impl FirstRecord {
         self.advance(cx, store);
     }
 
-    /// Saves the candidate once enough voters have confirmed it, and otherwise queries the rest.
+    /// Saves the candidate once enough voters have confirmed it, and otherwise queries the rest. The cluster
+    /// version must be durable first.
     pub fn advance(&mut self, cx: &mut Context, store: &mut RingStore) {
         let missing = self.missing_voters(cx.me());
         if store.latest().is_some() {
             *self = FirstRecord::default();
+        } else if missing.is_empty() && cx.local.is_version_unsaved {
+            self.query_at = None;
         } else if missing.is_empty() {
             if let Some((record, bytes, source)) = core::mem::take(self).candidate {
                 store.save_record(cx, bytes, record, Some(source));

@@ -73,10 +73,10 @@ fn downgraded_member_counts_as_outdated() {
 }
 
 #[test]
-fn failed_save_is_retried_after_a_minute() {
+fn failed_save_is_retried_after_five_seconds() {
     let mut alone = at_oldest_version(1);
     alone.own(Feedback::FormatUpgraded(Version::SIX));
-    assert_eq!(saved_version(&alone.run_ms(59_000)), None);
+    assert_eq!(saved_version(&alone.run_ms(4_000)), None);
     assert_eq!(saved_version(&alone.run_ms(2_000)), Some(Version::NEWEST));
     assert_eq!(
         published_version(&alone.own(Feedback::FormatUpgraded(Version::NEWEST))),
@@ -132,12 +132,19 @@ fn new_node_saves_the_cluster_version_ahead_of_its_first_record() {
     handshake(&mut alone, 1, Version::NEWEST);
     let report = Gossip::QueryClockReply { wall_ms: 5, cluster: Version::NEWEST };
     assert_eq!(saved_version(&alone.receive(1, report)), None, "the peer may be in another cluster");
-    let saves = alone.receive(1, push()).into_iter().filter_map(|effect| match effect {
-        Effect::Disk(DiskRequest::UpgradeFormat(Version::NEWEST)) => Some("version"),
-        Effect::Disk(DiskRequest::Save { slot: SlotName::Ring, .. }) => Some("record"),
-        _ => None,
-    });
-    assert_eq!(Vec::from_iter(saves), ["version", "record"]);
+    let saves = |effects: Vec<Effect>| {
+        Vec::from_iter(effects.into_iter().filter_map(|effect| match effect {
+            Effect::Disk(DiskRequest::UpgradeFormat(Version::NEWEST)) => Some("version"),
+            Effect::Disk(DiskRequest::Save { slot: SlotName::Ring, .. }) => Some("record"),
+            _ => None,
+        }))
+    };
+    assert_eq!(saves(alone.receive(1, push())), ["version"]);
+    assert!(saves(alone.own(Feedback::FormatUpgraded(Version::OLDEST))).is_empty(), "the disk is full");
+    assert!(saves(alone.receive(1, push())).is_empty());
+    assert!(saves(alone.run_ms(6_000)).is_empty());
+    assert_eq!(saves(alone.receive(1, push())), ["version"]);
+    assert_eq!(saves(alone.own(Feedback::FormatUpgraded(Version::NEWEST))), ["record"]);
 }
 
 #[test]
