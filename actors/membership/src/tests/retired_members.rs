@@ -4,7 +4,7 @@ use super::harness::{genesis, genesis_of, member};
 use super::protocol_version::{at_oldest_version, handshake};
 use super::single_node::{SingleNode, sent_gossip};
 use super::steps::{PEERS, RING, init_request, replies};
-use anser_machine::{DiskRequest, Effect, Fact, SlotName};
+use anser_machine::{DiskRequest, Effect, Fact, Feedback, SlotName};
 use anser_model::{ClusterId, RingVersion};
 use anser_proto::admin::AdminReply;
 use anser_proto::quorum::gossip::Gossip;
@@ -62,7 +62,8 @@ fn record_from_a_node_of_this_release_waits_for_its_report_too() {
     assert!(!saves_ring(&effects));
     assert!(sent_gossip(&effects).iter().any(|(.., gossip)| *gossip == Gossip::QueryClock));
     alone.receive_at(1, RingVersion(1), report(Version::NEWEST));
-    assert!(saves_ring(&alone.receive(1, push())));
+    alone.receive(1, push());
+    assert!(saves_ring(&alone.own(Feedback::FormatUpgraded(Version::NEWEST))));
 }
 
 #[test]
