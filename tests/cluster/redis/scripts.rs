@@ -151,7 +151,7 @@ fn is_responsive_during_an_endless_script(gateways: &Gateways) -> bool {
     let endless = "redis.call('SET', KEYS[1], 1); while true do end";
     let mut longest_wait = Duration::ZERO;
     let started = Instant::now();
-    std::thread::scope(|scope| {
+    let reply = std::thread::scope(|scope| {
         let script = scope.spawn(|| looping.call(&["EVAL", endless, "1", "endless"]));
         while !script.is_finished() {
             let sent = Instant::now();
@@ -159,10 +159,15 @@ fn is_responsive_during_an_endless_script(gateways: &Gateways) -> bool {
             other.expect("EVAL return(redis.call('EXISTS',KEYS[1])) 1 unrelated", "0");
             longest_wait = longest_wait.max(sent.elapsed());
         }
-        script.join().unwrap().is_error("ERR", "wrote nothing");
+        script.join().unwrap()
     });
     let took = started.elapsed();
     println!("another client waited for up to {longest_wait:?} of {took:?}");
     looping.expect("EXISTS endless", "0");
+    // On a busy machine, the call can run out of time before the script has used up its CPU time.
+    if matches!(&reply, Reply::Error(error) if error.starts_with("TRYAGAIN")) {
+        return false;
+    }
+    reply.is_error("ERR", "wrote nothing");
     longest_wait < took / 2
 }
