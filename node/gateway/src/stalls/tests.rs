@@ -170,6 +170,7 @@ fn redis_input_that_waited_long_closes_its_connection_and_idle_ones_stay_open() 
             assert_eq!(client.ask("PING\r\n").await, "+PONG\r\n");
         }
         let [first, second, idle] = &mut clients;
+        assert_eq!(first.ask(HANDSHAKE).await, "+OK\r\n");
         let mut queued = [(); 2].map(|()| Client::connect(address));
         let mut waiting: Vec<&mut Client> = queued.iter_mut().chain([first, second]).collect();
         waiting.iter_mut().for_each(|client| client.send(SET));

@@ -5,7 +5,7 @@
 //!
 //! Invariant (I-365): such a command starts only after a brief stall, and only if the input has not ended.
 //! Its client's library must be known to close the connection at a timeout, unless it is only connecting.
-//! The enqueue of a worker always starts, since the worker would acknowledge its job without it (I-644).
+//! A worker's lone enqueue starts nevertheless, since its job would be acknowledged without it (I-644).
 
 use super::RedisConnection;
 use crate::metrics::CloseReason;

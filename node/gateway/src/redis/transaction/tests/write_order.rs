@@ -106,7 +106,8 @@ fn removals_without_a_final_transaction_precede_the_pushes() {
 
 #[test]
 fn large_block_outwaits_only_a_brief_overload_of_a_key() {
-    for (seconds, succeeds) in [(1, true), (100, false)] {
+    // The request itself is sent again only within its timeout of 2 s.
+    for (seconds, succeeds) in [(3, true), (100, false)] {
         let ends_at = std::cell::OnceCell::new();
         let fault = move |execute: &ExecuteRequest| {
             let is_overloaded =

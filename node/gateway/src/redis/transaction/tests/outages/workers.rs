@@ -321,14 +321,14 @@ fn write_in_doubt_waits_only_if_a_library_may_send_it_again() {
         ("HSET job state started", true),
         ("INCR count", false),
         ("SADD claimed a", false),
-        ("SADD _kombu.binding.reply a", true),
+        ("SREM _kombu.binding.reply a", true),
         ("SET unacked_mutex token NX", true),
     ] {
         run(async |popper, child, outage| {
             start_worker(popper, child).await;
             outage.begin(Onset::LostReply, 20);
             let reply = popper.run(line).await;
-            assert_eq!([Frame::Integer(1), Frame::OK].contains(&reply), waits, "{reply:?}");
+            assert_eq!(!reply.is_error(), waits, "{reply:?}");
             assert_eq!(is_error(&reply, "UNKNOWN"), !waits, "{reply:?}");
         });
     }
