@@ -114,7 +114,9 @@ impl Consensus {
 
     /// Saves a first record that has waited for the cluster version.
     pub fn on_version_saved(&mut self, cx: &mut Context) {
-        self.first_record.advance(cx, &mut self.store);
+        if !self.is_removed() && !cx.local.disk_failed {
+            self.first_record.advance(cx, &mut self.store);
+        }
     }
 
     /// Records the ring version in a peer's message.

@@ -67,6 +67,16 @@ fn record_from_a_node_of_this_release_waits_for_its_report_too() {
 }
 
 #[test]
+fn record_that_has_waited_for_the_version_is_not_saved_on_a_failed_disk() {
+    let mut alone = at_oldest_version(0);
+    handshake(&mut alone, 1, Version::NEWEST);
+    alone.receive_at(1, RingVersion(1), report(Version::NEWEST));
+    alone.receive(1, push());
+    alone.own(Feedback::DiskFailed);
+    assert!(!saves_ring(&alone.own(Feedback::FormatUpgraded(Version::NEWEST))));
+}
+
+#[test]
 fn voter_that_lags_behind_the_cluster_version_does_not_keep_a_node_out() {
     let mut alone = at_oldest_version(0);
     let push = || Gossip::PushRing { records: vec![genesis(3).encode()] };
