@@ -317,18 +317,18 @@ fn block_of_a_worker_outwaits_an_outage_and_runs_once() {
 
 #[test]
 fn write_in_doubt_waits_only_if_a_library_may_send_it_again() {
-    for (line, waits) in [
-        ("HSET job state started", true),
-        ("INCR count", false),
-        ("SADD claimed a", false),
-        ("SREM _kombu.binding.reply a", true),
-        ("SET unacked_mutex token NX", true),
+    for (line, success, waits) in [
+        ("HSET job state started", Frame::Integer(1), true),
+        ("INCR count", Frame::Integer(1), false),
+        ("SADD claimed a", Frame::Integer(1), false),
+        ("SREM _kombu.binding.reply a", Frame::Integer(0), true),
+        ("SET unacked_mutex token NX", Frame::OK, true),
     ] {
         run(async |popper, child, outage| {
             start_worker(popper, child).await;
             outage.begin(Onset::LostReply, 20);
             let reply = popper.run(line).await;
-            assert_eq!(!reply.is_error(), waits, "{reply:?}");
+            assert_eq!(reply == success, waits, "{reply:?}");
             assert_eq!(is_error(&reply, "UNKNOWN"), !waits, "{reply:?}");
         });
     }
