@@ -39,12 +39,14 @@ use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::indirect::{Content, Indirect};
 use anser_proto::queries::pin::PinReply;
 use anser_proto::replicate::ReplicaReply;
-use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick};
+use anser_proto::{Address, Body, Envelope, OpId, Refusal, Role, Tick, Version};
 
 /// Runs puts, gets, deletes, updates and scans against a quorum of replicas.
 #[derive(Debug)]
 pub struct Coordinator {
     view: View,
+    /// The latest [`Fact::ReportedProtocol`]. A restarted membership actor publishes its older version again.
+    reported_protocol: Version,
     operations: OpMap<InFlight>,
     timers: OpTimers,
     registers: Registers,
@@ -79,7 +81,13 @@ impl Machine for Coordinator {
             Event::Message(envelope) => self.on_message(now, envelope, out),
             Event::Fact(Fact::RingAdopted(record)) => self.on_ring(now, record, out),
             Event::Fact(Fact::PeersChanged(peers)) => self.on_peers(now, peers, out),
-            Event::Fact(Fact::ClusterProtocol(version)) => self.view.protocol = version,
+            Event::Fact(Fact::ClusterProtocol(version)) => {
+                self.view.protocol = version.max(self.reported_protocol);
+            }
+            Event::Fact(Fact::ReportedProtocol(version)) => {
+                self.reported_protocol = version;
+                self.view.protocol = version.max(self.view.protocol);
+            }
             Event::Fact(Fact::StutteringChanged(nodes)) => self.view.stuttering = nodes,
             Event::Fact(Fact::DiskSpaceChanged(space)) => self.on_disk_space(space),
             Event::Fact(Fact::FullKeyspacesChanged(reports)) => self.view.space.full_keyspaces = reports,
@@ -122,6 +130,7 @@ impl Coordinator {
     pub fn new(config: Config) -> Coordinator {
         Coordinator {
             view: View::new(config),
+            reported_protocol: Version::OLDEST,
             operations: OpMap::default(),
             timers: OpTimers::default(),
             registers: Registers::default(),

@@ -48,7 +48,8 @@ pub enum Event {
 /// A restarted machine also receives the facts that it has published itself. The publishers are:
 ///
 /// - Membership: `RingAdopted`, `PeersChanged`, `StutteringChanged`, `HealingHeld`, `RemovalsHeld`,
-///   `JoinAnswered`, `EntryHeld`, `LossAccepted`, `DirectoryChecked`, `ClusterProtocol` and `ClocksCompared`.
+///   `JoinAnswered`, `EntryHeld`, `LossAccepted`, `DirectoryChecked`, `ClusterProtocol`, `ReportedProtocol`
+///   and `ClocksCompared`.
 /// - The replica actors: every fact that names a shard.
 /// - The syncer: `TombstoneGcPaused`, `HintsRuledOut`, `ConditionsChanged`, `RisksChanged`, `CutsChanged`,
 ///   `DamageChanged` and `FullKeyspacesChanged`.
@@ -172,6 +173,11 @@ pub enum Fact {
     /// The version is durable and never decreases. At startup it is published before the ring record. Until
     /// it is published, [`Version::OLDEST`] applies.
     ClusterProtocol(Version),
+    /// A cluster protocol version that is durable on another member, but not yet on this node.
+    ///
+    /// The node's requests may use it, so that they keep their guarantees while its disk is full. Its stored
+    /// formats await [`Fact::ClusterProtocol`].
+    ReportedProtocol(Version),
     /// The skew between the members' system clocks, and this node's correction. The correction takes effect
     /// before this fact is delivered.
     ClocksCompared(Arc<ClockOffsets>),

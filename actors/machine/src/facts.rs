@@ -19,6 +19,7 @@ const TOPICS_PER_KIND_MAX: usize = 4096;
 enum Topic {
     /// Precedes `Ring`, with which actors start working.
     ClusterProtocol,
+    ReportedProtocol,
     ClockSkew,
     /// Precedes `Ring`, so that a restarted syncer continues its pause before it can begin one.
     TombstoneGc,
@@ -62,6 +63,7 @@ impl Topic {
     fn of(fact: &Fact) -> Topic {
         match *fact {
             Fact::ClusterProtocol(_) => Topic::ClusterProtocol,
+            Fact::ReportedProtocol(_) => Topic::ReportedProtocol,
             Fact::ClocksCompared(_) => Topic::ClockSkew,
             Fact::PeerProtocol { node, .. } => Topic::PeerProtocol(node),
             Fact::RingAdopted(_) => Topic::Ring,

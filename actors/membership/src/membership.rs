@@ -203,6 +203,7 @@ impl Components {
             Fact::QuarantineChanged(paths) => cx.local.config.quarantined = paths.to_vec(),
             // Published by this actor, or irrelevant to it.
             Fact::RingAdopted(_)
+            | Fact::ReportedProtocol(_)
             | Fact::DirectoryChecked(_)
             | Fact::JoinAnswered(_)
             | Fact::EntryHeld

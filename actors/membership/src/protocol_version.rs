@@ -8,6 +8,9 @@
 //! together with the cluster version that the peer reports. It thus has its cluster's rules, and never
 //! enters a cluster below [`Version::OLDEST`].
 //!
+//! A version that a member reports is published separately and at once, for the node's requests. A node
+//! whose disk is full would otherwise coordinate pops without kept replies.
+//!
 //! Deliberately absent: the new formats themselves. Each actor enables its own on `Fact::ClusterProtocol`.
 
 use crate::context::{Context, Timer, earliest};
@@ -38,6 +41,8 @@ pub(crate) struct ProtocolVersions {
     peers: BTreeMap<NodeId, Version>,
     /// The cluster version that each peer has reported. Whether the peer is a member may be known only later.
     reported: BTreeMap<NodeId, Version>,
+    /// The highest of those versions that has been published ahead of its save.
+    published_report: Version,
     /// Whether a peer that offers a first record has reported a supported cluster version.
     may_enter: bool,
     is_saving: bool,
@@ -57,6 +62,7 @@ impl ProtocolVersions {
             cluster: stored.max(Version::OLDEST),
             peers: BTreeMap::new(),
             reported: BTreeMap::new(),
+            published_report: Version::OLDEST,
             may_enter: false,
             is_saving: false,
             retry_save_at: None,
@@ -174,6 +180,12 @@ impl ProtocolVersions {
         let common = members().map(|node| if node == cx.me() { own } else { version_of(node) }).min();
         let reported = members().filter_map(|node| self.reported.get(&node).copied()).max();
         self.save(cx, common.max(reported).unwrap_or(Version::OLDEST));
+        // This follows the save, which thus precedes the log records of any request with the new version.
+        let reported = reported.unwrap_or(Version::OLDEST).min(own);
+        if reported > self.cluster.max(self.published_report) {
+            self.published_report = reported;
+            cx.out.publish(Fact::ReportedProtocol(reported));
+        }
     }
 
     /// Saves a version that every member supports, if it is higher than the durable one.

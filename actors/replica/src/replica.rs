@@ -310,6 +310,7 @@ impl Replica {
             | Fact::PeerSeen { .. }
             | Fact::StutteringChanged(_)
             | Fact::PeerProtocol { .. }
+            | Fact::ReportedProtocol(_)
             | Fact::ShardChanged { .. }
             | Fact::ReplicasChanged { .. }
             | Fact::LogGrown { .. }

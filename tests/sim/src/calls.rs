@@ -14,7 +14,7 @@ use crate::oracle::job_queues::{QUEUES, QueueIntent};
 use crate::oracle::ledgers::LEDGERS;
 use crate::rng::SimRng;
 use anser_model::{Key, RingVersion};
-use anser_proto::{Address, Body, Envelope, OpId, Role};
+use anser_proto::{Address, Body, Envelope, OpId, Role, Version};
 use std::rc::Rc;
 
 /// The session number of a node's calls.
@@ -137,7 +137,8 @@ pub(crate) fn run(cluster: &mut Cluster, n: usize, event: impl FnOnce(&mut Proce
     process.wiring().at = at;
     process.wiring().is_healed = cluster.is_healed;
     process.wiring().is_member = cluster.oracle.is_member(n);
-    process.wiring().protocol = node.disk.min_version();
+    let reported = cluster.oracle.reported_protocols.get(&(n, node.boot)).copied();
+    process.wiring().protocol = node.disk.min_version().max(reported.unwrap_or(Version::OLDEST));
     event(&mut process);
     process.poll();
     let wakes_at = process.wiring().wakes_at.map(|tick| node.when(tick).max(at + 1));

@@ -37,6 +37,7 @@ use anser_model::ring::{Blind, Durability, MemberState, QuorumKind, Record};
 use anser_model::{
     Context, Dot, Hlc, Key, KeyState, KeyspaceId, NodeId, PartitionId, RequestId, RingVersion,
 };
+use anser_proto::Version;
 use anser_storage::StoreKey;
 use bytes::Bytes;
 pub(crate) use gaps::{Cause, Gap};
@@ -87,6 +88,8 @@ pub(crate) struct Oracle {
     pub writes: Vec<WriteHistory>,
     /// The number of states that replicas have appended, without trims.
     pub appends: u64,
+    /// By node and boot: a version that its requests may use although its disk has not stored it.
+    pub reported_protocols: BTreeMap<(usize, u32), Version>,
     /// The history of the linearizable keyspaces, whose operations are not among `writes`.
     pub registers: Registers,
     /// The history of the typed keys. Their batches are also among `writes`.
@@ -192,6 +195,7 @@ impl Oracle {
             slots,
             writes: Vec::new(),
             appends: 0,
+            reported_protocols: BTreeMap::new(),
             registers: Registers::default(),
             types: Types::default(),
             collections: None,

@@ -454,6 +454,7 @@ impl Cluster {
             Effect::Publish(Fact::ClusterProtocol(version)) => {
                 assert_eq!(self.hosts[&node].protocol, version, "durable before it is published");
             }
+            Effect::Publish(Fact::ReportedProtocol(_)) => {}
             Effect::Publish(Fact::DirectoryChecked(trust)) => {
                 self.news = true;
                 self.hosts.get_mut(&node).unwrap().trust = Some(trust);

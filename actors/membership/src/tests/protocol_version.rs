@@ -109,6 +109,29 @@ fn members_report_the_cluster_version_to_each_other() {
 }
 
 #[test]
+fn version_of_a_member_is_published_for_requests_although_it_cannot_be_saved() {
+    let reports = |effects: Vec<Effect>| {
+        Vec::from_iter(effects.into_iter().filter_map(|effect| match effect {
+            Effect::Publish(Fact::ReportedProtocol(version)) => Some(version),
+            _ => None,
+        }))
+    };
+    let compared = |cluster| Gossip::QueryClockReply { wall_ms: 5, cluster };
+    for failure in [Feedback::FormatUpgraded(Version::OLDEST), Feedback::DiskFailed] {
+        let mut alone = at_oldest_version(3);
+        for n in [1, 2, 7] {
+            assert_eq!(reports(handshake(&mut alone, n, Version::SEVEN)), [], "no member has saved it");
+        }
+        assert_eq!(reports(alone.own(failure)), []);
+        assert_eq!(reports(alone.receive(7, compared(Version::SEVEN))), [], "node 7 is not a member");
+        let effects = alone.receive(1, compared(Version::SEVEN));
+        assert_eq!(published_version(&effects), None);
+        assert_eq!(reports(effects), [Version::SEVEN]);
+        assert_eq!(reports(alone.receive(2, compared(Version::SEVEN))), [], "it is published once");
+    }
+}
+
+#[test]
 fn report_received_before_the_first_record_counts_if_from_a_member() {
     let mut alone = at_oldest_version(0);
     for n in [1, 2, 7] {

@@ -47,6 +47,7 @@ pub(crate) fn observe(view: &mut View<'_>, n: usize, fact: &Fact) {
         Fact::DirectoryChecked(trust) => follow_directory(view, n, *trust),
         Fact::RemovalsHeld(held) => held.iter().for_each(|held| observe_held_removal(view, n, held)),
         Fact::ClusterProtocol(version) => observe_adoption(view, n, *version),
+        Fact::ReportedProtocol(version) => observe_reported_protocol(view, n, *version),
         Fact::ClocksCompared(clocks) => observe_clocks(view.recorder, n, clocks),
         Fact::JoinAnswered(Some(JoinStatus::Refused(_))) => {
             view.oracle.attrition.pending.remove(&n);
@@ -174,6 +175,16 @@ fn observe_adoption(view: &mut View<'_>, n: usize, version: Version) {
     view.recorder.log(|| format!("node {n} adopts cluster protocol version {version}"));
     view.recorder.sometimes(Situation::Upgraded);
     let durable = view.nodes[n].disk.min_version() >= version;
+    check_protocol(view, version, durable);
+}
+
+/// The node that has reported the version may have lost its disk since.
+fn observe_reported_protocol(view: &mut View<'_>, n: usize, version: Version) {
+    view.oracle.reported_protocols.insert((n, view.nodes[n].boot), version);
+    check_protocol(view, version, true);
+}
+
+fn check_protocol(view: &mut View<'_>, version: Version, durable: bool) {
     let oldest =
         view.oracle.members().into_iter().map(|n| view.nodes[n].protocol).min().unwrap_or(Version::OLDEST);
     let result = protocol_version_is_respected::check_adoption(version, oldest, durable);

@@ -391,6 +391,7 @@ pub(super) fn fact(fact: &Fact) -> Option<String> {
             Some(format!("sees {} skewed clocks", clocks.ahead_ms.len()))
         }
         Fact::ClocksCompared(_)
+        | Fact::ReportedProtocol(_)
         | Fact::PeersChanged(_)
         | Fact::StutteringChanged(_)
         | Fact::PeerProtocol { .. }

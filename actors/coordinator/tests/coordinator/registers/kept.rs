@@ -37,6 +37,20 @@ fn extension_is_refused_before_protocol_7() {
 }
 
 #[test]
+fn extension_is_accepted_once_another_member_has_saved_protocol_7() {
+    let stored = Fact::ClusterProtocol(Version::SIX);
+    let reported = Fact::ReportedProtocol(Version::SEVEN);
+    for facts in [vec![&stored, &reported], vec![&stored, &reported, &stored]] {
+        let mut bank = owned();
+        for fact in facts {
+            bank.rig.handle(Event::Fact(fact.clone()));
+        }
+        let take = bank.kept_request();
+        assert_eq!(reply(&bank.run_request(take)), Reply::Bytes("1".into()));
+    }
+}
+
+#[test]
 fn retry_below_the_gc_floor_is_asked_for_a_later_timestamp() {
     let mut bank = owned();
     bank.floor = Hlc::from_ms(WALL_MS + 5);

@@ -5,7 +5,7 @@ use crate::runtime::facts::Facts;
 use crate::runtime::messages;
 use anser_machine::{DirectoryTrust, Fact, Peers};
 use anser_model::NodeId;
-use anser_proto::Envelope;
+use anser_proto::{Envelope, Version};
 use anser_quic::{ClusterCell, Identity, LogLimiter, NetworkHandle};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -116,13 +116,19 @@ impl NetworkFacts {
             Fact::PeerProtocol { node, version } => {
                 facts.peer_versions.insert(*node, *version);
             }
+            Fact::ReportedProtocol(version) => self.raise_protocol_version(*version),
             Fact::ClusterProtocol(version) => {
-                self.cluster.set_protocol_version(*version);
+                self.raise_protocol_version(*version);
                 facts.cluster_version = Some(*version);
                 tracing::info!(%version, "all members support this protocol version; older releases can no longer open the data directory");
             }
             _ => {}
         }
+    }
+
+    /// Tells the network and the gateway. The stored version may be older than a reported one.
+    fn raise_protocol_version(&self, version: Version) {
+        self.cluster.set_protocol_version(version.max(self.cluster.protocol_version()));
     }
 
     /// Passes the addresses that differ from the known ones to the network.
