@@ -36,6 +36,7 @@ use crate::quorum::view::Attempt;
 use crate::types::dispatcher::{CallDispatcher, CallStep, KeyId, Worker};
 use alloc::boxed::Box;
 use anser_model::NodeId;
+use anser_model::types::pages::is_page_key;
 use anser_proto::client::{ClientReply, Failure, Outcome};
 use anser_proto::objection::Objection;
 use anser_proto::{Address, Body, Refusal, Role, Tick};
@@ -44,7 +45,7 @@ use call::RegisterCall;
 use damage_checks::DamageChecks;
 use pages::upkeep::Upkeep;
 use proposer::Proposer;
-use request::Validated;
+use request::{RequestForm, Validated};
 use transactions::cleanup::Cleanups;
 use transactions::commits::RecentCommits;
 use transactions::deferral::DeferralPredictor;
@@ -240,8 +241,9 @@ fn may_reveal_damage(answer: &Answer) -> bool {
     )
 }
 
-/// Whether a call is a read for a client or another node. This node's own reads, such as those of scans and
-/// tombstone GC, have their own retries.
+/// Whether a call is a read for a client or another node, or loads a page. The refusal of a page ends the
+/// reads of its collection. This node's other reads, as for scans and tombstone GC, have their own retries.
 fn is_outside_read(call: &RegisterCall, cx: &Cx<'_>) -> bool {
-    call.request.is_read() && (call.requester.is_client() || call.requester.is_peer(cx.view))
+    let loads_page = || call.form == RequestForm::Execute && is_page_key(call.target.key.as_bytes());
+    call.request.is_read() && (call.requester.is_client() || call.requester.is_peer(cx.view) || loads_page())
 }

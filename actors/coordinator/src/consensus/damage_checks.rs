@@ -3,7 +3,8 @@
 //! A quorum read sees the refusals of its replicas itself. Here they reach different proposers, so a read
 //! that meets one starts a check, which asks all replicas.
 //!
-//! Invariant: a check only ends reads, and only those that cannot succeed.
+//! Invariant: a check only ends reads, and only those of a damaged key. A collection counts as damaged for
+//! the reads that are in flight when one of its pages is refused.
 
 use crate::quorum::damage::{CopyState, blocks_read};
 use crate::quorum::operation::Cx;

@@ -1,6 +1,8 @@
 //! Reads of a key that lies in a hole on some of its replicas. No time passes, so none ends by a timeout.
 
 use super::*;
+use anser_machine::Event;
+use anser_model::types::operation::SetCommand;
 
 /// Lets the replicas answer, of which the `damaged` ones refuse. Returns the other messages.
 fn run_with_holes(bank: &mut Bank, sent: Vec<Envelope>, damaged: &[u8]) -> Vec<Envelope> {
@@ -73,4 +75,15 @@ fn coordinator_without_a_replica_checks_the_key_when_a_proposer_is_not_ready() {
     let forward = bank.start(Command::Get);
     let sent = bank.rig.answer_forward(&forward[0], Hlc(0), Outcome::Failed(Failure::NotReady));
     assert_eq!(replies(&run_with_holes(&mut bank, sent, &[2, 3, 4])), [DAMAGED_KEY]);
+}
+
+#[test]
+fn read_of_a_collection_with_a_damaged_page_says_so() {
+    let mut bank = super::pages::without_its_page();
+    let load = bank.run_command(Command::Set(SetCommand::Contains(vec!["member".into()]))).remove(0);
+    let sent = bank.rig.handle(Event::Message(load));
+    let refusal = run_with_holes(&mut bank, sent, &[2, 3]).remove(0);
+    assert_eq!(refusal.body, DAMAGED_KEY);
+    assert_eq!(replies(&bank.rig.handle(Event::Message(refusal))), [DAMAGED_KEY]);
+    assert_eq!(bank.rig.machine.inflight(), 0);
 }

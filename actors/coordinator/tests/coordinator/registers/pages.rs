@@ -10,7 +10,7 @@ use anser_proto::consensus::register::ExecuteReply;
 const POP: Command = Command::Set(SetCommand::Pop(1));
 
 /// A set that node 1 owns. No replica has its only page.
-fn without_its_page() -> Bank {
+pub(super) fn without_its_page() -> Bank {
     let mut bank = owned();
     bank.execute(Command::Key(KeyCommand::Delete));
     let mut register = bank.merged(&[1]);
