@@ -325,8 +325,8 @@ impl RetryDriver {
                 self.pass.policy.exclude_earlier_attempts();
                 return self.pass.policy.record(Attempt::Denied(Failure::DiskFull));
             }
-            // A node with an outdated ring must not end the search for the only copy of a reply.
-            Attempt::Denied(Failure::UnknownKeyspace | Failure::NotLinearizable)
+            // A node with an outdated ring or grant must not end the search for the only copy of a reply.
+            Attempt::Denied(Failure::UnknownKeyspace | Failure::NotLinearizable | Failure::NotAllowed)
                 if self.awaits_kept_reply() =>
             {
                 return self.record(Attempt::NotReady);

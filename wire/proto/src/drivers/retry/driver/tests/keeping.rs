@@ -6,6 +6,7 @@ use anser_model::{Hlc, RequestId};
 const UNSUPPORTED: Attempt = Attempt::Denied(Failure::Declined(Objection::ExtensionUnsupported));
 const NO_ROOM: Attempt = Attempt::Denied(Failure::Declined(Objection::NoRoomForAnyAttempt));
 const NO_KEYSPACE: Attempt = Attempt::Denied(Failure::UnknownKeyspace);
+const NO_GRANT: Attempt = Attempt::Denied(Failure::NotAllowed);
 const EARLIER: ReplyConfirmation = ReplyConfirmation { hash: 1, latest: Hlc(1) };
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -36,6 +37,8 @@ fn write_in_doubt_continues_until_its_reply_is_known_or_forgotten() {
         (vec![LOST, TOO_OLD], "try 0, retry 1, unknown"),
         (vec![NO_KEYSPACE], "try 0, failed"),
         (vec![LOST, NO_KEYSPACE, DONE], "try 0, retry 1, retry 2, done"),
+        (vec![NO_GRANT], "try 0, failed"),
+        (vec![LOST, NO_GRANT, DONE], "try 0, retry 1, retry 2, done"),
         (vec![UNSUPPORTED, DONE], "try 0, try 0, done"),
         (vec![LOST, UNSUPPORTED, DONE], "try 0, retry 1, retry 2, done"),
     ] {
