@@ -431,7 +431,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     fn check_limits(&mut self) -> Option<Turn> {
         self.report_usage();
         let unread_bytes = self.socket.output.len();
-        if self.session.is_logged_in() {
+        // The last command of a client that has left may still have to requeue a job.
+        let is_settling = || self.session.parted.is_cancelled() && !self.pipeline.is_idle();
+        if self.session.is_logged_in() || is_settling() {
             self.login_deadline = None;
         } else if *self.login_deadline.get_or_insert_with(|| Instant::now() + LOGIN_TIMEOUT) <= Instant::now()
             || (unread_bytes > UNREAD_BYTES_MAX_BEFORE_LOGIN && self.blocked_since().is_some())

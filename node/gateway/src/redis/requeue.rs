@@ -190,8 +190,12 @@ async fn requeue(session: &Session, key: &Key, push: Command) -> Result<(), Stor
     let mut failures = 0;
     loop {
         let start_by = Instant::now() + session.store().config().wait_max;
-        let persistence =
-            Persistence { has_client: Some(&|| true), is_move: true, ..Persistence::after(start_by) };
+        let persistence = Persistence {
+            has_client: Some(&|| true),
+            is_move: true,
+            is_settling: true,
+            ..Persistence::after(start_by)
+        };
         let result = session.execute_persistently(key.clone(), vec![push.clone()], start_by, persistence);
         let error = match result.await.as_deref() {
             Ok([Reply::Rejected(why)]) => return Err(StoreError::refused(Cause::Limit, why)),

@@ -66,6 +66,7 @@ impl<'a> StoreDelivery<'a> {
             bytes,
             persistence: Some(persistence),
             is_move: persistence.is_move,
+            is_settling: Cell::new(persistence.is_settling),
             ..read
         }
     }

@@ -60,6 +60,8 @@ pub(crate) struct Persistence<'a> {
     pub is_patient: bool,
     /// Whether the write stores data that its client has just removed, and so may use the room for moves.
     pub is_move: bool,
+    /// Whether the write undoes a removal that was authorized. It then outlasts the password or certificate.
+    pub is_settling: bool,
 }
 
 impl Persistence<'_> {
@@ -78,6 +80,7 @@ impl Persistence<'_> {
             keep_reply: KeepReply::IfNeeded,
             is_patient: false,
             is_move: false,
+            is_settling: false,
         }
     }
 

@@ -70,6 +70,24 @@ fn reply_in_doubt_is_asked_for_through_an_outage_of_an_hour() {
 }
 
 #[test]
+fn write_that_undoes_a_removal_runs_although_its_password_is_removed() {
+    run(async |store, _, _, answer| {
+        let (caller, remove_password) = Caller::with_password().await;
+        answer.set(done);
+        remove_password().await;
+        let keyspace = store.keyspace(0).unwrap();
+        for is_settling in [true, false] {
+            let start_by = Instant::now() + store.config().wait_max;
+            let persistence = Persistence { is_settling, ..Persistence::after(start_by) };
+            let key = Key::new("k").unwrap();
+            let result =
+                store.execute_persistently(&caller, &keyspace, key, vec![TAKE], start_by, persistence);
+            assert_eq!(result.await.err(), (!is_settling).then_some(StoreError::LoginExpired));
+        }
+    });
+}
+
+#[test]
 fn request_in_doubt_is_settled_although_its_password_is_removed() {
     run(async |store, _, fake, answer| {
         let (caller, remove_password) = Caller::with_password().await;

@@ -3,6 +3,7 @@
 
 use super::super::threads::{Fault, run_with_faults};
 use super::*;
+use crate::auth::Caller;
 use anser_model::types::operation::ListCommand;
 use anser_proto::consensus::register::ExecuteRequest;
 
@@ -35,6 +36,26 @@ fn job_of_a_worker_that_gives_up_in_an_outage_returns_to_its_place() {
             });
         }
     }
+}
+
+#[test]
+fn job_returns_although_the_password_of_its_worker_is_removed_in_the_outage() {
+    run(async |_, other, outage| {
+        let (caller, remove_password) = Caller::with_password().await;
+        let service = outage.service.upgrade().unwrap();
+        let client = service.clients.add(service.store.config().reported_address());
+        let (near, far) = tokio::io::duplex(1 << 20);
+        let watch = service.store.sockets().watch_nothing();
+        let connection = RedisConnection::new(Session::new(service, client, Some(caller)), far, watch);
+        tokio::task::spawn_local(connection.run());
+        let mut worker = Client { stream: BufReader::new(near), fake: other.fake };
+        outage.begin(Onset::LostReply, 100);
+        give_up(&mut worker, "BLPOP jobs 1", 5).await;
+        remove_password().await;
+        remaining_output(&mut worker).await;
+        sleep(Duration::from_secs(100)).await;
+        assert_eq!(other.run("LRANGE jobs 0 -1").await, items(&["a", "b"]));
+    });
 }
 
 #[test]
