@@ -46,6 +46,23 @@ pub enum GatewayRequest {
     /// Asks whether the gateway has recently seen this UUID of a worker, or of a task that a worker holds.
     /// Reply: `WorkerIdFound`. Needs [`Capability::WorkerIds`](crate::Capability::WorkerIds).
     FindWorkerId([u8; 16]),
+    /// Names workers that use the sender's gateway. It has no reply. Needs
+    /// [`Capability::WorkerIds`](crate::Capability::WorkerIds).
+    AnnounceWorkers(Vec<WorkerIdentity>),
+}
+
+/// The property by which a gateway recognizes the connections of a job queue's worker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum WorkerIdentity {
+    /// The UUID that a process of Dramatiq passes in all its calls.
+    Process([u8; 16]),
+    /// The address of a client that has asked for a job, and whose library closes its connection at a
+    /// timeout.
+    WaitingHost(IpAddr),
+    /// The address of a client of any library that has sent a blocking pop in a keyspace.
+    PoppingHost(IpAddr, KeyspaceId),
+    /// The UUID of a task that Huey's scheduler has taken, and is about to push.
+    DueTask([u8; 16]),
 }
 
 /// What the connections of one Redis client have in common.
@@ -94,6 +111,7 @@ impl GatewayRequest {
                 0
             }
             GatewayRequest::Expect(visitor) => visitor.library.len(),
+            GatewayRequest::AnnounceWorkers(workers) => size_of_val(workers.as_slice()),
             GatewayRequest::CountSubscribers { channels, .. } => names_bytes(channels),
             GatewayRequest::ListChannels { pattern, .. } => pattern.as_ref().map_or(0, Bytes::len),
         }

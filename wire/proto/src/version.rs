@@ -104,7 +104,8 @@ pub enum Capability {
     /// [`SyncReply::FullKeyspaces`](crate::quorum::sync::SyncReply::FullKeyspaces) and
     /// [`Objection::KeyspaceFull`](crate::objection::Objection::KeyspaceFull).
     KeyspaceLimits,
-    /// [`GatewayRequest::FindWorkerId`](crate::gateway::GatewayRequest::FindWorkerId).
+    /// [`GatewayRequest::FindWorkerId`](crate::gateway::GatewayRequest::FindWorkerId) and
+    /// [`GatewayRequest::AnnounceWorkers`](crate::gateway::GatewayRequest::AnnounceWorkers).
     WorkerIds,
 }
 

@@ -10,7 +10,7 @@ use crate::redis::sentinel_listener::SentinelListener;
 use crate::redis::session::clients::{ClientInfo, Clients};
 use crate::redis::session::pubsub::{self, PubSub};
 use crate::redis::session::{
-    PortKind, RedisService, Session, SharedService, peer_requests, sentinel, workers,
+    PortKind, RedisService, Session, SharedService, announcements, peer_requests, sentinel, workers,
 };
 use crate::stalls::{Accepted, ListenQueue};
 use crate::store::{OpenedConnection, SharedStore, Store};
@@ -68,6 +68,7 @@ pub async fn serve(
         background.spawn_local(peer_requests::serve(service.clone()));
         background.spawn_local(sentinel::monitor::run(service.clone()));
         background.spawn_local(workers::await_first_quorum(service.clone()));
+        background.spawn_local(announcements::run(service.clone()));
         background.spawn_local(pubsub::collect(service.clone()));
     }
     let stopped = async {

@@ -6,8 +6,12 @@
 use crate::redis::blocked::turn::HeldTurn;
 use crate::redis::blocked::{OUTAGE_MAX, Places, PopKind, QueueDemand};
 use crate::redis::long_locks::LongLockWait;
+use crate::redis::outages::OutageWait;
 use crate::redis::precedence::Precedence;
 use crate::redis::requeue::RequeuingPop;
+use crate::redis::session::libraries::is_rq_queue;
+use crate::redis::session::removals::Sequel;
+use crate::redis::session::workers::WorkerScope;
 use crate::redis::session::{Session, unexpected_reply};
 use crate::redis::transaction;
 use crate::store::{PERSISTENCE, Persistence, Scope, StoreError};
@@ -186,8 +190,16 @@ async fn take_now(
                 attempt(key, AttemptTiming { start_by, persistence: Persistence::after(start_by) }).await
             };
             result = Box::pin(session.repeat_after_delay(slice::from_ref(key), result, again)).await;
+            if is_rq_queue(key) {
+                let wait = OutageWait::new(session, WorkerScope::Host);
+                result = Box::pin(wait.repeat(Sequel::Nothing, start_by, result, again)).await;
+            }
         }
-        if let Some(frame) = result? {
+        let taken = result?;
+        if is_rq_queue(key) {
+            session.record_rq_pop(taken.as_ref().is_some_and(|frame| !frame.is_error()));
+        }
+        if let Some(frame) = taken {
             return Ok(Some(frame));
         }
     }

@@ -4,6 +4,7 @@
 //! command sees the state that the commands before it left.
 
 mod abandonment;
+pub(crate) mod announcements;
 pub(crate) mod clients;
 mod commands;
 pub(crate) mod dramatiq;
@@ -36,6 +37,7 @@ use crate::redis::keyspace;
 use crate::redis::keyspace::counts::KeyCounts;
 use crate::refusals::Refusals;
 use crate::store::{Abandonment, GiveWaySignal, Keyspace, Store, StoreError, WriteSet};
+use announcements::Announcements;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Revision};
 use anser_quic::LogLimiter;
@@ -72,6 +74,7 @@ pub(crate) struct SharedService {
     workers: Arc<WorkerHosts>,
     held_tasks: Arc<HeldTasks>,
     dramatiq_workers: Arc<std::sync::Mutex<RecentIds>>,
+    announcements: Arc<Announcements>,
     refusals: Arc<Refusals>,
     fallbacks: Arc<FallbackLog>,
     warnings: Arc<LogLimiter<&'static str>>,
@@ -92,6 +95,7 @@ impl SharedService {
             workers: Arc::default(),
             held_tasks: Arc::default(),
             dramatiq_workers: Arc::default(),
+            announcements: Arc::default(),
             refusals: Arc::default(),
             fallbacks: Arc::default(),
             warnings: Arc::default(),
@@ -115,6 +119,7 @@ impl SharedService {
             workers: self.workers,
             held_tasks: self.held_tasks,
             dramatiq_workers: self.dramatiq_workers,
+            announcements: self.announcements,
             refusals: self.refusals,
             fallbacks: self.fallbacks,
             warnings: self.warnings,
@@ -138,6 +143,7 @@ pub(crate) struct RedisService {
     workers: Arc<WorkerHosts>,
     held_tasks: Arc<HeldTasks>,
     dramatiq_workers: Arc<std::sync::Mutex<RecentIds>>,
+    announcements: Arc<Announcements>,
     pub(crate) refusals: Arc<Refusals>,
     pub(crate) fallbacks: Arc<FallbackLog>,
     /// Keyed by the message.

@@ -51,6 +51,10 @@ pub(crate) async fn run(
     arrival: Instant,
 ) -> Result<Frame, StoreError> {
     read.parts.iter().try_for_each(|(_, command)| session.check(command))?;
+    // Only the read of a group changes its stream.
+    if read.parts.iter().any(|(_, command)| !command.is_read()) {
+        session.record_consumer();
+    }
     match pop::time_limit(read.blocking) {
         Some(limit) => pop::note_outage(session, read_within(session, read, limit, arrival)).await,
         None => read_first(session, read, None, arrival).await,

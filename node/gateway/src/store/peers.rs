@@ -55,16 +55,25 @@ impl Store {
         request: GatewayRequest,
         timeout_ms: u64,
     ) -> Option<GatewayReply> {
-        let exchange = &self.0.exchange;
-        let deadline = exchange.node.tick().plus_ms(timeout_ms);
-        let envelope = exchange.envelope(Role::Session, deadline, Body::Gateway(request));
-        // A peer may address only the first thread's session, whose exchange forwards the reply.
-        let from = gateway_of(self.own_id());
-        let reply = exchange.call(Envelope { from, to: gateway_of(peer), ..envelope });
+        let reply = self.0.exchange.call(self.envelope_for_peer(peer, request, timeout_ms));
         match tokio::time::timeout(Duration::from_millis(timeout_ms), reply).await {
             Ok(Some(Body::GatewayReply(reply))) => Some(reply),
             _ => None,
         }
+    }
+
+    /// Sends a request that has no reply to all reachable members, once.
+    pub(crate) fn tell_peers(&self, request: &GatewayRequest, timeout_ms: u64) {
+        let envelope = |peer| self.envelope_for_peer(peer, request.clone(), timeout_ms);
+        self.0.exchange.node.deliver(self.peers().into_iter().map(envelope).collect());
+    }
+
+    fn envelope_for_peer(&self, peer: NodeId, request: GatewayRequest, timeout_ms: u64) -> Envelope {
+        let exchange = &self.0.exchange;
+        let deadline = exchange.node.tick().plus_ms(timeout_ms);
+        let envelope = exchange.envelope(Role::Session, deadline, Body::Gateway(request));
+        // A peer may address only the first thread's session, whose exchange forwards the reply.
+        Envelope { from: gateway_of(self.own_id()), to: gateway_of(peer), ..envelope }
     }
 
     /// Starts to accept the requests of other gateways.

@@ -1,7 +1,7 @@
 //! Samples of the messages between gateways.
 
 use crate::Body;
-use crate::gateway::{GatewayReply, GatewayRequest, RedisAddress, Visitor};
+use crate::gateway::{GatewayReply, GatewayRequest, RedisAddress, Visitor, WorkerIdentity};
 use anser_model::KeyspaceId;
 
 pub(super) fn samples() -> Vec<Body> {
@@ -20,5 +20,11 @@ pub(super) fn samples() -> Vec<Body> {
         Body::Gateway(GatewayRequest::DescribeSentinel),
         Body::Gateway(GatewayRequest::FindWorkerId([7; 16])),
         Body::GatewayReply(GatewayReply::WorkerIdFound(true)),
+        Body::Gateway(GatewayRequest::AnnounceWorkers(vec![
+            WorkerIdentity::Process([7; 16]),
+            WorkerIdentity::WaitingHost([10, 1, 2, 3].into()),
+            WorkerIdentity::PoppingHost([10, 1, 2, 4].into(), keyspace),
+            WorkerIdentity::DueTask([8; 16]),
+        ])),
     ]
 }

@@ -103,7 +103,7 @@ fn samples_cover_every_variant_once() {
     let distinct: BTreeSet<&String> = names.iter().collect();
     assert_eq!(distinct.len(), names.len());
     // The number of names that `name` can return. Raise it with every new name.
-    assert_eq!(names.len(), 384);
+    assert_eq!(names.len(), 385);
 }
 
 #[test]

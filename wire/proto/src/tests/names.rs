@@ -424,6 +424,7 @@ fn gateway_request_name(request: &GatewayRequest) -> &'static str {
         GatewayRequest::ListChannels { .. } => "list channels",
         GatewayRequest::DescribeSentinel => "describe sentinel",
         GatewayRequest::FindWorkerId(_) => "find worker id",
+        GatewayRequest::AnnounceWorkers(_) => "announce workers",
     }
 }
 

@@ -8,6 +8,7 @@ use super::libraries::{UUID_BYTES, contains, uuids};
 use crate::lock::lock;
 use anser_model::Key;
 use anser_model::types::operation::{Command, KeyCommand, ListCommand, StringCommand};
+use anser_proto::gateway::WorkerIdentity;
 use anser_resp::ScriptAction;
 use bytes::Bytes;
 
@@ -77,12 +78,18 @@ pub(super) fn advances_barrier(key: &Key, commands: &[Command]) -> bool {
 }
 
 impl Session {
-    /// Records the process that calls a script, if it is a worker.
+    /// Records the process that calls a script, and its host, if it is a worker.
     pub(crate) fn record_dramatiq_call(&self, arguments: &[Bytes]) {
         if let Some((operation, process)) = parse(arguments)
             && operation != ENQUEUE
         {
-            lock(&self.service.dramatiq_workers).add(vec![process]);
+            self.record_consumer();
+            let mut workers = lock(&self.service.dramatiq_workers);
+            self.service.announcements.add(WorkerIdentity::Process(process.to_be_bytes()));
+            if !workers.contains(process) {
+                self.service.announcements.hasten();
+            }
+            workers.add(vec![process]);
         }
     }
 
@@ -101,6 +108,7 @@ impl Session {
     }
 
     /// Whether a call is the enqueue of a worker that another node has seen. It then counts as one here too.
+    /// A node that has just started has not received that node's [announcement](super::announcements) yet.
     pub(crate) async fn adopt_dramatiq_worker(&self, arguments: &[Bytes]) -> bool {
         let Some((ENQUEUE, process)) = parse(arguments) else { return false };
         let is_worker = self.does_peer_know(process).await;

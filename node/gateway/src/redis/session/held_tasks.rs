@@ -11,6 +11,7 @@ use super::recent_ids::RecentIds;
 use crate::lock::lock;
 use anser_model::Key;
 use anser_model::types::operation::{Command, Reply};
+use anser_proto::gateway::WorkerIdentity;
 use anser_resp::Frame;
 use flate2::bufread::{GzDecoder, ZlibDecoder};
 use std::borrow::Cow;
@@ -43,6 +44,10 @@ impl HeldTasks {
     pub(super) fn contains(&self, id: u128) -> bool {
         [&self.due, &self.popped, &self.successors].into_iter().any(|ids| lock(ids).contains(id))
     }
+
+    pub(super) fn add_due(&self, ids: Vec<u128>) {
+        lock(&self.due).add(ids);
+    }
 }
 
 impl Session {
@@ -53,12 +58,20 @@ impl Session {
             Frame::Bulk(task) => task_id(task),
             _ => None,
         };
-        let ids = tasks.iter().filter_map(id).collect();
-        lock(&self.service.held_tasks.due).add(ids);
+        let ids: Vec<u128> = tasks.iter().filter_map(id).collect();
+        // After a timeout, the scheduler sends its next push on a new connection, perhaps to another node.
+        for id in &ids {
+            self.service.announcements.add(WorkerIdentity::DueTask(id.to_be_bytes()));
+        }
+        if !ids.is_empty() {
+            self.service.announcements.hasten();
+        }
+        self.service.held_tasks.add_due(ids);
     }
 
     /// Records a pop from a queue of Huey, the task that it has returned, and that task's successors.
     pub(super) fn record_popped_task(&self, replies: &[Reply]) {
+        self.record_consumer();
         self.removals.has_taken_huey_tasks.set(true);
         let task = match replies {
             [Reply::Bytes(task)] => Some(task),

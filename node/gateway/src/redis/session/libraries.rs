@@ -6,10 +6,13 @@
 use anser_model::Key;
 use anser_model::types::operation::{Command, End, KeyCommand, ListCommand, MapCommand, SortedSetCommand};
 use anser_resp::Action;
+use bytes::Bytes;
 
 /// The starts of all keys of RQ, and of Huey.
 const RQ_PREFIX: &[u8] = b"rq:";
 const HUEY_PREFIX: &[u8] = b"huey.";
+/// The start of RQ's queues.
+const RQ_QUEUE: &[u8] = b"rq:queue:";
 /// The starts of the hashes of RQ's workers and jobs, and the field with a job's latest sign of life.
 const RQ_WORKER: &[u8] = b"rq:worker:";
 const RQ_JOB: &[u8] = b"rq:job:";
@@ -52,10 +55,22 @@ const CELERY_LOCK: &[u8] = b"unacked_mutex";
 const CELERY_MESSAGE_START: &[u8] = br#"{"body": "#;
 const CELERY_RETRIES: &[u8] = br#""retries": "#;
 const CELERY_PARENT: &[u8] = br#""parent_id": "#;
+/// The end of a key of BullMQ that only the scripts of its workers declare.
+const BULLMQ_STALLED: &[u8] = b":stalled";
+
+/// Whether a script's `KEYS` are those of a worker of BullMQ. That never blocks while its queue has jobs.
+pub(crate) fn are_of_bullmq_worker(names: &[Bytes]) -> bool {
+    names.iter().any(|name| name.ends_with(BULLMQ_STALLED))
+}
 
 /// Whether a key belongs to RQ.
 pub(super) fn is_rq_key(key: &Key) -> bool {
     key.as_bytes().starts_with(RQ_PREFIX)
+}
+
+/// Whether a key is a queue of RQ.
+pub(crate) fn is_rq_queue(key: &Key) -> bool {
+    key.as_bytes().starts_with(RQ_QUEUE)
 }
 
 /// Whether RQ records that a job has returned, or will be retried later. It sends these outside its

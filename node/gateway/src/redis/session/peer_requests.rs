@@ -12,20 +12,17 @@ pub(crate) async fn serve(service: Rc<RedisService>) {
     let mut requests = service.store.open_peer_requests();
     while let Some(envelope) = requests.recv().await {
         let Body::Gateway(request) = &envelope.body else { continue };
-        let reply = answer(&service, request).await;
-        service
-            .store
-            .answer_peer(&envelope, reply.map_or(Body::Refused(Refusal::NotServing), Body::GatewayReply));
+        if let Some(reply) = answer(&service, request).await {
+            service.store.answer_peer(&envelope, reply);
+        }
     }
 }
 
-async fn answer(service: &RedisService, request: &GatewayRequest) -> Option<GatewayReply> {
-    match request {
+/// `None` if the request has no reply.
+async fn answer(service: &RedisService, request: &GatewayRequest) -> Option<Body> {
+    let reply = match request {
         GatewayRequest::Describe => describe(service),
-        GatewayRequest::DescribeSentinel => {
-            let address = service.store.config().sentinel.port.as_ref()?.shared.clone()?;
-            Some(GatewayReply::Described { address, is_ready: service.store.standing() == NodeHealth::Ready })
-        }
+        GatewayRequest::DescribeSentinel => describe_sentinel(service),
         GatewayRequest::Expect(visitor) => {
             service.sentinel.expect(visitor.clone());
             describe(service)
@@ -40,7 +37,18 @@ async fn answer(service: &RedisService, request: &GatewayRequest) -> Option<Gate
         GatewayRequest::FindWorkerId(id) => {
             Some(GatewayReply::WorkerIdFound(service.knows_worker_id(u128::from_be_bytes(*id))))
         }
-    }
+        GatewayRequest::AnnounceWorkers(workers) => {
+            service.record_announced_workers(workers);
+            return None;
+        }
+    };
+    Some(reply.map_or(Body::Refused(Refusal::NotServing), Body::GatewayReply))
+}
+
+/// `None` if the gateway has no Sentinel port that the clients of other gateways can use.
+fn describe_sentinel(service: &RedisService) -> Option<GatewayReply> {
+    let address = service.store.config().sentinel.port.as_ref()?.shared.clone()?;
+    Some(GatewayReply::Described { address, is_ready: service.store.standing() == NodeHealth::Ready })
 }
 
 /// `None` if the clients of other gateways cannot use this one's address.

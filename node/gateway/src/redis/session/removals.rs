@@ -72,8 +72,8 @@ pub(crate) enum Sequel {
     /// It may replace data, so its client must be known to wait.
     Block,
     /// The block with which Celery records a job that it has popped on another connection, or the push of
-    /// that job's retry, successor or chord. Also RQ's record that a job has returned, and the lock or
-    /// rate limit of a task of Huey, and any script of a worker of Dramatiq.
+    /// that job's retry or successor, or a write of its chord. Also RQ's record that a job has returned,
+    /// and the lock or rate limit of a task of Huey, and any script of a worker of Dramatiq.
     JobRecord,
 }
 

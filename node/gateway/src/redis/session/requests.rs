@@ -1,6 +1,8 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
-use super::libraries::{deletes_huey_revocation, is_bookkeeping, is_huey_queue, is_worker_key};
+use super::libraries::{
+    deletes_huey_revocation, is_bookkeeping, is_huey_queue, is_rq_key, is_rq_queue, is_worker_key,
+};
 use super::removals::{Sequel, is_push, takes_job};
 use super::workers::is_safe_to_resend;
 use super::{Session, unexpected_reply};
@@ -33,6 +35,8 @@ struct AllowedRequest {
     takes_job: bool,
     /// Whether that is a task of Huey.
     takes_task: bool,
+    /// Whether that is a job of RQ.
+    takes_rq_job: bool,
     /// Whether it is linearizable, and [deletes a revocation](deletes_huey_revocation).
     deletes_revocation: bool,
     sequel: Sequel,
@@ -201,6 +205,9 @@ impl Session {
         }
         let caller = self.caller()?;
         let keyspace = self.keyspace()?;
+        if keyspace.is_linearizable && is_rq_key(key) {
+            self.record_rq_command();
+        }
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = commands.iter().map(Command::payload_bytes).sum();
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
@@ -223,6 +230,7 @@ impl Session {
             is_bulk,
             takes_job,
             takes_task: takes_job && is_huey_queue(key),
+            takes_rq_job: takes_job && is_rq_queue(key),
             deletes_revocation,
             sequel,
             is_move,
@@ -266,6 +274,9 @@ impl Session {
                 }
                 if request.takes_task {
                     self.record_popped_task(&executed.replies);
+                }
+                if request.takes_rq_job {
+                    self.record_rq_pop(matches!(executed.replies[..], [Reply::Items(_)]));
                 }
                 if request.deletes_revocation {
                     self.record_deleted_revocation(&executed.replies);

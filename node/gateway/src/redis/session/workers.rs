@@ -3,18 +3,21 @@
 //! The workers of RQ and Celery exit on an error reply, whereas they outwait a Redis that is slow to answer.
 //! Their commands therefore [outwait an outage](crate::redis::outages). A worker has several connections and
 //! processes, of which only one blocks for jobs, so its address identifies it. Where a command cannot wait
-//! any longer, its connection closes, as it would with a Redis that is down.
+//! any longer, its connection closes, as it would with a Redis that is down. Other nodes learn of the hosts
+//! from [announcements](super::announcements).
 //!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
-use super::libraries::{is_celery_chord, is_rq_key, is_worker_key};
+use super::libraries::{is_celery_chord, is_huey_queue, is_rq_key, is_worker_key};
+use super::removals::takes_job;
 use super::{RedisService, Session};
 use crate::lock::lock;
 use crate::store::{DELAY_WAIT_MAX, NodeHealth};
 use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
 use anser_model::{Key, KeyspaceId};
-use foldhash::{HashMap, HashSet};
-use std::cell::{Cell, RefCell};
+use anser_proto::gateway::WorkerIdentity;
+use foldhash::HashMap;
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -29,21 +32,24 @@ const OUTAGE_GAP: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An address, and the linearizable keyspace in which it has blocked for a job.
-type WorkerHost = (IpAddr, KeyspaceId);
+/// An address that has asked for a job in any linearizable keyspace. Celery's results may be in another.
+type WorkerHost = IpAddr;
+/// An address, and a linearizable keyspace in which it has sent a blocking pop.
+type PoppingHost = (IpAddr, KeyspaceId);
 
 /// The hosts of workers, for all connections of the node.
 #[derive(Default)]
 pub(crate) struct WorkerHosts {
     states: Mutex<HashMap<WorkerHost, HostState>>,
-    /// The hosts from which any library has ever sent a blocking pop.
-    of_any_library: Mutex<HashSet<WorkerHost>>,
+    /// The hosts from which any library has ever sent a blocking pop. Each open connection that has sent one
+    /// shares its host's value.
+    of_any_library: Mutex<HashMap<PoppingHost, Arc<()>>>,
     /// Set until the node first has a quorum. The workers from before its start connect again meanwhile.
     are_unknown: AtomicBool,
 }
 
 struct HostState {
-    /// The number of its open connections that have blocked for a job.
+    /// The number of its open connections that have asked for a job.
     connections: usize,
     /// The number of its [`PopAttempt`]s.
     pop_attempts: usize,
@@ -54,6 +60,9 @@ struct HostState {
     held_jobs: usize,
     /// The number of the jobs of RQ among those of its connections.
     rq_jobs: usize,
+    /// Whether another node has announced it. It may then run a job that this node has not handed over.
+    is_announced: bool,
+    has_used_rq: bool,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
@@ -66,6 +75,8 @@ impl HostState {
             connections_with_job: 0,
             held_jobs: 0,
             rq_jobs: 0,
+            is_announced: false,
+            has_used_rq: false,
             remembered_until: Instant::now(),
         }
     }
@@ -102,7 +113,7 @@ impl Drop for PopAttempt<'_> {
 }
 
 /// Counts a connection among those of its host, until it is dropped.
-struct BlockedConnection {
+struct HostConnection {
     hosts: Arc<WorkerHosts>,
     host: WorkerHost,
     /// Whether its latest blocking pop or move has returned a job.
@@ -115,9 +126,13 @@ struct BlockedConnection {
 #[derive(Default)]
 pub(super) struct SessionWorker {
     /// Set once it has blocked for a job.
-    blocked: RefCell<Option<BlockedConnection>>,
+    blocked: RefCell<Option<HostConnection>>,
+    /// Set once it has [asked for jobs in another way](Session::record_consumer).
+    consuming: OnceCell<HostConnection>,
     /// The keyspace in which it has last blocked, whatever its library.
     popped_in: Cell<Option<KeyspaceId>>,
+    /// Its share of the value for that keyspace in [`WorkerHosts::of_any_library`].
+    popping_host: Cell<Option<Arc<()>>>,
     /// Set while a [`PopAttempt`] exists.
     is_popping: Cell<bool>,
     /// The first failure of its current pipeline in the current outage.
@@ -150,7 +165,10 @@ pub(crate) enum WorkerScope {
 impl WorkerScope {
     /// The scope for the commands of a plain request.
     pub(crate) fn of(key: &Key, commands: &[Command]) -> WorkerScope {
-        if is_worker_key(key) || commands.iter().all(is_idempotent) {
+        if is_huey_queue(key) && commands.iter().any(takes_job) {
+            // Huey polls again after an error, but would lose a task that it takes just as it gives up.
+            WorkerScope::Nothing
+        } else if is_worker_key(key) || commands.iter().all(is_idempotent) {
             WorkerScope::Host
         } else {
             WorkerScope::BlockedConnections
@@ -167,12 +185,45 @@ impl WorkerHosts {
         }
         change(hosts.entry(host).or_insert_with(HostState::new));
     }
+
+    /// Remembers an announced host for as long as one whose last blocked connection has just closed.
+    pub(super) fn remember(&self, host: WorkerHost) {
+        self.update(host, |state| {
+            state.is_announced = true;
+            state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
+        });
+    }
+
+    /// Remembers that any library has sent a blocking pop from a host. Returns the host's shared value.
+    pub(super) fn remember_pop(&self, host: PoppingHost) -> Arc<()> {
+        let mut hosts = lock(&self.of_any_library);
+        if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&host) {
+            hosts.retain(|_, shared| Arc::strong_count(shared) > 1);
+        }
+        Arc::clone(hosts.entry(host).or_default())
+    }
+
+    /// The hosts with an open connection to this node that has asked for a job.
+    pub(super) fn connected(&self) -> Vec<WorkerIdentity> {
+        let mut identities = Vec::new();
+        for (address, state) in lock(&self.states).iter() {
+            if state.connections > 0 {
+                identities.push(WorkerIdentity::WaitingHost(*address));
+            }
+        }
+        for ((address, keyspace), shared) in lock(&self.of_any_library).iter() {
+            if Arc::strong_count(shared) > 1 {
+                identities.push(WorkerIdentity::PoppingHost(*address, *keyspace));
+            }
+        }
+        identities
+    }
 }
 
-impl BlockedConnection {
-    fn new(hosts: &Arc<WorkerHosts>, host: WorkerHost) -> BlockedConnection {
+impl HostConnection {
+    fn new(hosts: &Arc<WorkerHosts>, host: WorkerHost) -> HostConnection {
         hosts.update(host, |state| state.connections += 1);
-        BlockedConnection { hosts: Arc::clone(hosts), host, has_job: false, is_rq: false }
+        HostConnection { hosts: Arc::clone(hosts), host, has_job: false, is_rq: false }
     }
 
     fn take_job(&mut self) {
@@ -192,7 +243,7 @@ impl BlockedConnection {
     }
 }
 
-impl Drop for BlockedConnection {
+impl Drop for HostConnection {
     fn drop(&mut self) {
         self.hosts.update(self.host, |state| {
             state.connections -= 1;
@@ -214,30 +265,62 @@ pub(crate) async fn await_first_quorum(service: Rc<RedisService>) {
 impl Session {
     /// Records that the client blocks for a job.
     pub(crate) fn record_blocking_pop(&self, queues: &[Key]) {
+        self.record_request_for_job(queues.iter().all(is_rq_key));
+    }
+
+    /// Records the result of a pop or move from a queue of RQ. In its burst mode, a worker never blocks.
+    pub(crate) fn record_rq_pop(&self, has_job: bool) {
+        if has_job {
+            self.record_request_for_job(true);
+            self.record_popped_job();
+        } else if let Some(blocked) = &mut *self.worker.blocked.borrow_mut() {
+            blocked.release_job();
+        }
+    }
+
+    fn record_request_for_job(&self, is_rq: bool) {
         let Some(host) = self.worker_host() else { return };
         let mut blocked = self.worker.blocked.borrow_mut();
-        blocked.take_if(|blocked| blocked.host != host);
-        let blocked = blocked.get_or_insert_with(|| BlockedConnection::new(&self.service.workers, host));
+        let blocked = blocked.get_or_insert_with(|| self.count_connection(host));
         blocked.release_job();
-        blocked.is_rq = queues.iter().all(is_rq_key);
+        blocked.is_rq = is_rq;
+    }
+
+    /// Records that the client polls for jobs, or reads them from a stream. That makes its host a worker.
+    pub(crate) fn record_consumer(&self) {
+        if self.worker.consuming.get().is_none()
+            && let Some(host) = self.worker_host()
+        {
+            self.worker.consuming.get_or_init(|| self.count_connection(host));
+        }
+    }
+
+    fn count_connection(&self, host: WorkerHost) -> HostConnection {
+        let is_new = !self.is_on_worker_host();
+        let connection = HostConnection::new(&self.service.workers, host);
+        if is_new {
+            self.service.announcements.hasten();
+        }
+        connection
     }
 
     /// Records that the client blocks for a job, of which it will hold the only copy.
     pub(crate) fn record_popping_host(&self) {
         let Ok(keyspace) = self.keyspace() else { return };
         if self.worker.popped_in.replace(Some(keyspace.id)) != Some(keyspace.id) {
-            let mut hosts = lock(&self.service.workers.of_any_library);
-            if hosts.len() >= HOSTS_MAX {
-                hosts.clear();
+            let is_new = !self.has_host_popped();
+            let shared = self.service.workers.remember_pop((self.client.address.ip(), keyspace.id));
+            self.worker.popping_host.set(Some(shared));
+            if is_new {
+                self.service.announcements.hasten();
             }
-            hosts.insert((self.client.address.ip(), keyspace.id));
         }
     }
 
     /// Whether any library on the client's host has sent a blocking pop in the client's keyspace.
     pub(super) fn has_host_popped(&self) -> bool {
         let Ok(keyspace) = self.keyspace() else { return false };
-        lock(&self.service.workers.of_any_library).contains(&(self.client.address.ip(), keyspace.id))
+        lock(&self.service.workers.of_any_library).contains_key(&(self.client.address.ip(), keyspace.id))
     }
 
     /// Records an attempt of a blocking pop or move, until the result is dropped.
@@ -258,10 +341,19 @@ impl Session {
         self.with_host_state(|state| state.pop_attempts > 0 || state.holds_job()).unwrap_or(false)
     }
 
-    /// Whether RQ runs a job of the client's keyspace on the client's host. The client's commands then wait
-    /// without a limit, since RQ fails the job and exits if one of its connections closes.
+    /// Records a command on a key of RQ.
+    pub(super) fn record_rq_command(&self) {
+        self.with_host_state(|state| state.has_used_rq = true);
+    }
+
+    /// Whether RQ may run a job on the client's host. The client's commands then wait without a limit, since
+    /// RQ fails the job and exits if one of its connections closes. A client of Sentinel uses only one node.
     pub(crate) fn does_host_run_rq_job(&self) -> bool {
-        self.with_host_state(|state| state.rq_jobs > 0).unwrap_or(false)
+        let is_balanced = !self.would_move_after_error();
+        let runs_job = |state: &mut HostState| {
+            state.rq_jobs > 0 || (is_balanced && state.is_announced && state.has_used_rq)
+        };
+        self.with_host_state(runs_job).unwrap_or(false)
     }
 
     /// Whether the connection is the one on which a worker of RQ takes its jobs.
@@ -271,21 +363,16 @@ impl Session {
 
     /// Whether a worker on the client's host holds a job, in whichever keyspace.
     pub(super) fn does_host_hold_job(&self) -> bool {
-        let own_address = self.client.address.ip();
+        let hosts = &self.service.workers.states;
         !self.may_give_up_silently()
-            && lock(&self.service.workers.states)
-                .iter()
-                .any(|((address, _), state)| *address == own_address && state.holds_job())
+            && lock(hosts).get(&self.client.address.ip()).is_some_and(HostState::holds_job)
     }
 
     /// Whether a running task of Celery may be the writer of a chord's key. A producer sends the same write.
-    /// Celery's results may be in another keyspace than its queues.
     pub(crate) fn may_start_chord_in_task(&self, key: &Key) -> bool {
-        let own_address = self.client.address.ip();
+        let hosts = &self.service.workers.states;
         is_celery_chord(key)
-            && lock(&self.service.workers.states)
-                .iter()
-                .any(|((address, _), state)| *address == own_address && state.is_remembered())
+            && lock(hosts).get(&self.client.address.ip()).is_some_and(HostState::is_remembered)
     }
 
     /// Whether the connection's latest blocking pop or move has returned a job.
@@ -377,11 +464,7 @@ impl Session {
     }
 
     fn worker_host(&self) -> Option<WorkerHost> {
-        if self.may_give_up_silently() {
-            return None;
-        }
-        let keyspace = self.keyspace().ok().filter(|keyspace| keyspace.is_linearizable)?;
-        Some((self.client.address.ip(), keyspace.id))
+        (!self.may_give_up_silently() && self.is_linearizable()).then(|| self.client.address.ip())
     }
 }
 

@@ -59,6 +59,10 @@ impl ScriptCall {
         Some((key, Score::new(str::from_utf8(time).ok()?.parse().ok()?)?))
     }
 
+    pub(super) fn names(&self) -> &[Bytes] {
+        &self.names
+    }
+
     pub(super) fn arguments(&self) -> &[Bytes] {
         &self.arguments
     }

@@ -15,7 +15,7 @@ use super::{combined, request, revision};
 use crate::redis::outages::OutageWait;
 use crate::redis::requeue::requeue_unless_awaited;
 use crate::redis::session::dramatiq::is_fetch;
-use crate::redis::session::libraries::{is_celery_chord, is_huey_schedule};
+use crate::redis::session::libraries::{are_of_bullmq_worker, is_celery_chord, is_huey_schedule};
 use crate::redis::session::pubsub::Outgoing;
 use crate::redis::session::removals::{Removal, Sequel};
 use crate::redis::session::workers::WorkerScope;
@@ -115,6 +115,9 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let _job_write = (may_write && session.is_linearizable()).then(|| session.begin_job_write());
     let schedule = call.schedule().filter(|_| session.is_linearizable());
     session.record_dramatiq_call(call.arguments());
+    if are_of_bullmq_worker(call.names()) {
+        session.record_consumer();
+    }
     // A worker's calls are moves at once. The calls of a refused batch would run alone, and contend.
     let is_of_worker = Cell::new(session.is_of_dramatiq_worker(call.arguments()));
     // Even a fetch that is in time must not commit without its client.
@@ -139,16 +142,17 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
             is_of_worker.set(true);
             result = Box::pin(attempt(session.waits.start_by(Instant::now()))).await;
         }
+        let is_of_chord = key.as_ref().is_some_and(is_celery_chord);
         let mut room_wait = RoomWait::new(session);
         while result.as_ref().is_err_and(StoreError::is_refused_addition)
-            && key.as_ref().is_some_and(is_celery_chord)
+            && is_of_chord
             && let Some(start_by) = Box::pin(room_wait.pause_for_outcome()).await
         {
             result = Box::pin(attempt(start_by)).await;
         }
         if may_write {
-            let sequel = if is_of_worker.get() { Sequel::JobRecord } else { Sequel::Nothing };
-            let wait = OutageWait::new(session, WorkerScope::BlockedConnections);
+            let sequel = if is_of_worker.get() || is_of_chord { Sequel::JobRecord } else { Sequel::Nothing };
+            let wait = OutageWait::new(session, WorkerScope::Host);
             result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
         } else {
             result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;

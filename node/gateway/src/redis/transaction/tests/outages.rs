@@ -1,5 +1,6 @@
 //! Tests of pops, moves and blocks while the replicas fail. Time is virtual.
 
+mod announcements;
 mod contention;
 mod dramatiq;
 mod full_disks;

@@ -10,6 +10,7 @@ use super::*;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
 
+pub(super) const PROCESS: &str = "1b4e28ba-2fa1-41d2-883f-0016d3cca427";
 const RETRY: &str = r#"{"requeue_timestamp":1}"#;
 /// Like Dramatiq's script, it declares only the namespace. It returns the length of the queue.
 const SCRIPT: &str = "if ARGV[1] ~= 'ack' then
@@ -20,9 +21,8 @@ return redis.call('LLEN', 'dramatiq:default')";
 /// The time after which a worker gives up.
 const WORKER_TIMEOUT: Duration = Duration::from_millis(200);
 
-fn call(operation: &str, message: &str) -> Request {
-    let process = "1b4e28ba-2fa1-41d2-883f-0016d3cca427";
-    eval(SCRIPT, &format!("1 dramatiq {operation} 5 default {process} 60 60 0 99 {message}"))
+pub(super) fn call(operation: &str, message: &str) -> Request {
+    eval(SCRIPT, &format!("1 dramatiq {operation} 5 default {PROCESS} 60 60 0 99 {message}"))
 }
 
 async fn abandon_enqueue(worker: &mut Client<'_>, message: &str) {

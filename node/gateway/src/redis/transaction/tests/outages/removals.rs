@@ -6,7 +6,12 @@
 
 use super::super::threads::{Fault, run_with_faults};
 use super::{HANDSHAKE, Onset, is_error, remaining_output, request, run, run_with, send};
+use crate::cause::Cause;
 use crate::config::Config;
+use crate::redis::outages::OutageWait;
+use crate::redis::session::Session;
+use crate::redis::session::removals::Sequel;
+use crate::redis::session::workers::WorkerScope;
 use crate::store::fake;
 use anser_model::KeyspaceId;
 use anser_proto::client::Failure;
@@ -367,4 +372,18 @@ fn sentinel_moves_a_client_only_once_it_has_stored_its_job() {
             assert_eq!(remaining_output(poller).await, "");
         });
     }
+}
+
+#[test]
+fn only_copy_of_a_job_outwaits_a_full_queue_of_scripts() {
+    run(async |_, _, outage| {
+        let service = outage.service.upgrade().unwrap();
+        let client = service.clients.add(service.store.config().reported_address());
+        let session = Session::new(service, client, None);
+        for (sequel, waits) in [(Sequel::ReturnedJob, true), (Sequel::Addition, false)] {
+            let mut wait = OutageWait::new(&session, WorkerScope::Nothing);
+            let start_by = wait.outwait(Cause::Busy, sequel, tokio::time::Instant::now()).await;
+            assert_eq!(start_by.is_some(), waits);
+        }
+    });
 }

@@ -1,5 +1,6 @@
 //! The commands of a worker outwait an outage, on every connection from its host.
 
+mod consumers;
 mod rq;
 mod sentinel;
 
@@ -9,7 +10,8 @@ use super::{Client, HANDSHAKE, Onset, is_error, remaining_output, request, run, 
 use crate::config::Config;
 use crate::redis::session::workers::await_first_quorum;
 use crate::store::fake;
-use anser_model::KeyspaceId;
+use anser_model::ring::{Change, ChangeId, Properties};
+use anser_model::{KeyspaceId, KeyspaceName};
 use anser_proto::client::Failure;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
@@ -294,7 +296,38 @@ fn script_of_a_worker_outwaits_an_outage() {
             outage.begin(Onset::Refusal, 5);
             let mut call = eval(source, "1 count");
             call[0] = name.into();
-            assert_eq!(popper.call(call).await, Frame::Integer(1), "{name}");
+            assert_eq!(child.call(call).await, Frame::Integer(1), "{name}");
+        });
+    }
+}
+
+#[test]
+fn script_of_a_chord_outwaits_an_outage_at_a_node_that_has_seen_no_worker() {
+    for (key, waits) in [("celery-taskset-meta-7d3a.j", true), ("count", false)] {
+        run(async |client, _, outage| {
+            client.run(HANDSHAKE).await;
+            tokio::time::resume();
+            outage.begin(Onset::Refusal, 6);
+            let reply = client.call(eval("return redis.call('INCR', KEYS[1])", &format!("1 {key}"))).await;
+            assert_eq!(reply == Frame::Integer(1), waits, "{key}: {reply:?}");
+        });
+    }
+}
+
+#[test]
+fn command_of_a_worker_waits_in_any_linearizable_keyspace() {
+    for is_linearizable in [true, false] {
+        run(async |popper, child, outage| {
+            let name = KeyspaceName::new("db1").unwrap();
+            let change = Change::CreateKeyspace { name, properties: Properties::default() };
+            let mut record = fake::record().next(ChangeId(1), &change).unwrap().unwrap();
+            record.linearizable.insert(KeyspaceId(1));
+            record.linearizable.extend(is_linearizable.then_some(KeyspaceId(2)));
+            child.fake.join(record);
+            start_worker(popper, child).await;
+            assert_eq!(child.run("SELECT 1").await, Frame::OK);
+            outage.begin(Onset::Refusal, 100);
+            assert_eq!(child.run("SET celery-task-meta-7d3a done").await == Frame::OK, is_linearizable);
         });
     }
 }

@@ -37,6 +37,44 @@ fn host_that_runs_a_job_outwaits_an_outage_of_any_length() {
 }
 
 #[test]
+fn worker_in_burst_mode_outwaits_an_outage_once_it_has_taken_a_job() {
+    for (pop, waits) in [
+        ("LPOP rq:queue:default", true),
+        ("LMOVE rq:queue:default rq:queue:default:intermediate LEFT RIGHT", true),
+        ("LPOP rq:queue:empty", false),
+        ("LMOVE rq:queue:empty rq:queue:empty:intermediate LEFT RIGHT", false),
+        ("LMOVE jobs active LEFT RIGHT", false),
+    ] {
+        run(async |popper, child, outage| {
+            popper.run(HANDSHAKE).await;
+            child.run(HANDSHAKE).await;
+            child.run("RPUSH rq:queue:default a").await;
+            popper.run(pop).await;
+            outage.begin(Onset::Refusal, 1000);
+            assert_eq!(!child.run("HGETALL rq:job:a").await.is_error(), waits, "{pop}");
+        });
+    }
+}
+
+#[test]
+fn worker_in_burst_mode_takes_its_next_job_after_an_outage_and_holds_none_after_its_last() {
+    for pop in ["LPOP rq:queue:default", "LMOVE rq:queue:default rq:queue:default:intermediate LEFT RIGHT"] {
+        run(async |popper, _, outage| {
+            popper.run(HANDSHAKE).await;
+            popper.run("RPUSH rq:queue:default a b").await;
+            popper.run(pop).await;
+            sleep(Duration::from_secs(10)).await;
+            outage.begin(Onset::Refusal, 100);
+            assert_eq!(popper.run(pop).await, Frame::bulk("b"), "{pop}");
+            assert_eq!(popper.run(pop).await, Frame::Null, "{pop}");
+            outage.begin(Onset::Refusal, 1000);
+            send(popper, "LLEN jobs\r\n").await;
+            assert_eq!(remaining_output(popper).await, "", "{pop}");
+        });
+    }
+}
+
+#[test]
 fn client_of_sentinel_outwaits_an_outage_of_any_length_while_its_host_runs_a_job() {
     run(async |child, popper, outage| {
         tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));

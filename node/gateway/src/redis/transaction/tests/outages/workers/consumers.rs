@@ -1,0 +1,48 @@
+//! The commands that make a host a worker although it never sends a blocking pop.
+
+use super::super::super::{Request, eval};
+use super::super::{HANDSHAKE, Onset, dramatiq, is_error, request, run};
+use std::time::Duration;
+use tokio::time::sleep;
+
+fn script_on(key: &str) -> Request {
+    eval("return 1", &format!("2 bull:mail:wait {key}"))
+}
+
+#[test]
+fn host_of_a_consumer_outwaits_an_outage_and_that_of_a_producer_does_not() {
+    for (command, waits) in [
+        (dramatiq::call("fetch", "10"), true),
+        (dramatiq::call("enqueue", "new"), false),
+        (request("RPOP huey.redis.app"), true),
+        (request("LPUSH huey.redis.app new"), false),
+        (script_on("bull:mail:stalled"), true),
+        (script_on("bull:mail:marker"), false),
+        (request("XREADGROUP GROUP group worker STREAMS events >"), true),
+        (request("XREAD STREAMS events 0"), false),
+    ] {
+        run(async |consumer, pooled, outage| {
+            consumer.run(HANDSHAKE).await;
+            pooled.run(HANDSHAKE).await;
+            pooled.run("XGROUP CREATE events group 0 MKSTREAM").await;
+            // Virtual time would jump to the next timeout whenever a script runs on its thread.
+            tokio::time::resume();
+            assert!(!consumer.call(command.clone()).await.is_error(), "{command:?}");
+            tokio::time::pause();
+            // The job runs for longer than a closed connection is remembered.
+            sleep(Duration::from_secs(160)).await;
+            outage.begin(Onset::Refusal, 100);
+            assert_eq!(!pooled.run("WATCH counter").await.is_error(), waits, "{command:?}");
+        });
+    }
+}
+
+#[test]
+fn poll_of_huey_fails_at_the_usual_time() {
+    run(async |consumer, _, outage| {
+        consumer.run(HANDSHAKE).await;
+        consumer.run("RPOP huey.redis.app").await;
+        outage.begin(Onset::Refusal, 20);
+        assert!(is_error(&consumer.run("RPOP huey.redis.app").await, "NOREPLICAS"));
+    });
+}
