@@ -431,8 +431,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
     fn check_limits(&mut self) -> Option<Turn> {
         self.report_usage();
         let unread_bytes = self.socket.output.len();
-        // The last command of a client that has left may still have to requeue a job.
-        let is_settling = || self.session.parted.is_cancelled() && !self.pipeline.is_idle();
+        // The pop or script of a client that has left may still have to requeue a job.
+        let may_take_job = || self.dispatcher.is_blocking() || self.session.may_hold_job();
+        let is_settling = || self.session.parted.is_cancelled() && !self.pipeline.is_idle() && may_take_job();
         if self.session.is_logged_in() || is_settling() {
             self.login_deadline = None;
         } else if *self.login_deadline.get_or_insert_with(|| Instant::now() + LOGIN_TIMEOUT) <= Instant::now()

@@ -190,6 +190,8 @@ impl WorkerHosts {
     pub(super) fn remember(&self, host: WorkerHost) {
         self.update(host, |state| {
             state.is_announced = true;
+            // The address may now belong to another program.
+            state.has_used_rq &= state.is_remembered();
             state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
         });
     }
@@ -351,7 +353,8 @@ impl Session {
     pub(crate) fn does_host_run_rq_job(&self) -> bool {
         let is_balanced = !self.would_move_after_error();
         let runs_job = |state: &mut HostState| {
-            state.rq_jobs > 0 || (is_balanced && state.is_announced && state.has_used_rq)
+            state.rq_jobs > 0
+                || (is_balanced && state.is_announced && state.has_used_rq && state.is_remembered())
         };
         self.with_host_state(runs_job).unwrap_or(false)
     }
