@@ -10,6 +10,7 @@ mod commands;
 pub(crate) mod dramatiq;
 pub(crate) mod events;
 mod held_tasks;
+mod huey_outages;
 mod info;
 mod key_locks;
 pub(crate) mod libraries;
@@ -45,6 +46,7 @@ use anser_resp::{ErrorReply, Frame, KeyspaceAction, Protocol};
 use anser_script::Scripts;
 use clients::{ClientInfo, Clients};
 use held_tasks::HeldTasks;
+use huey_outages::HueyOutages;
 use key_locks::KeyLocks;
 use pubsub::PubSub;
 use recent_ids::RecentIds;
@@ -73,6 +75,7 @@ pub(crate) struct SharedService {
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
     held_tasks: Arc<HeldTasks>,
+    huey_outages: Arc<HueyOutages>,
     dramatiq_workers: Arc<std::sync::Mutex<RecentIds>>,
     announcements: Arc<Announcements>,
     refusals: Arc<Refusals>,
@@ -94,6 +97,7 @@ impl SharedService {
             key_counts: Arc::default(),
             workers: Arc::default(),
             held_tasks: Arc::default(),
+            huey_outages: Arc::default(),
             dramatiq_workers: Arc::default(),
             announcements: Arc::default(),
             refusals: Arc::default(),
@@ -118,6 +122,7 @@ impl SharedService {
             key_counts: self.key_counts,
             workers: self.workers,
             held_tasks: self.held_tasks,
+            huey_outages: self.huey_outages,
             dramatiq_workers: self.dramatiq_workers,
             announcements: self.announcements,
             refusals: self.refusals,
@@ -142,6 +147,7 @@ pub(crate) struct RedisService {
     key_counts: Arc<KeyCounts>,
     workers: Arc<WorkerHosts>,
     held_tasks: Arc<HeldTasks>,
+    huey_outages: Arc<HueyOutages>,
     dramatiq_workers: Arc<std::sync::Mutex<RecentIds>>,
     announcements: Arc<Announcements>,
     pub(crate) refusals: Arc<Refusals>,

@@ -97,6 +97,11 @@ pub(crate) fn is_huey_key(key: &Key) -> bool {
     key.as_bytes().starts_with(HUEY_PREFIX)
 }
 
+/// The name of the instance of Huey to which a key belongs. It follows the key's kind, and has no dot.
+pub(super) fn huey_application(key: &Key) -> Option<&[u8]> {
+    key.as_bytes().strip_prefix(HUEY_PREFIX)?.split(|byte| *byte == b'.').nth(1)
+}
+
 /// Whether a key is a queue of Huey. With priorities, that is a sorted set.
 pub(super) fn is_huey_queue(key: &Key) -> bool {
     key.as_bytes().starts_with(HUEY_QUEUE)

@@ -76,6 +76,7 @@ impl Session {
     ) -> RequestResult {
         let request = self.allow(&key, &commands, start_by, Instant::now())?;
         self.count_write(&request);
+        let _timer = self.watch_huey_request(&key);
         let AllowedRequest { caller, keyspace, .. } = &request;
         let has_client = || self.is_reply_awaited(request.sequel);
         let presence = || self.presence();
@@ -138,6 +139,7 @@ impl Session {
         commands: &[Command],
         is_awaited: Option<&dyn Fn() -> bool>,
     ) -> RequestResult {
+        let _timer = self.watch_huey_request(key);
         let has_client = || self.is_reply_awaited(request.sequel);
         let presence = || self.presence();
         let persistence = match is_awaited {
@@ -213,6 +215,10 @@ impl Session {
         let is_bulk = is_write && self.store().is_being_filled(&keyspace, key);
         let is_linearizable_write = is_write && keyspace.is_linearizable;
         let takes_job = is_linearizable_write && commands.iter().any(takes_job);
+        let takes_task = takes_job && is_huey_queue(key);
+        if takes_task {
+            self.check_huey_pop(keyspace.id, key)?;
+        }
         let sequel =
             if is_linearizable_write { self.sequel_of(key, commands, start_by) } else { Sequel::Nothing };
         let is_move = sequel.is_move() || (is_linearizable_write && self.supports_worker(key, commands));
@@ -229,7 +235,7 @@ impl Session {
             is_write,
             is_bulk,
             takes_job,
-            takes_task: takes_job && is_huey_queue(key),
+            takes_task,
             takes_rq_job: takes_job && is_rq_queue(key),
             deletes_revocation,
             sequel,

@@ -8,12 +8,14 @@
 //!
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
-use super::libraries::{is_celery_chord, is_huey_queue, is_rq_key, is_worker_key};
-use super::removals::takes_job;
+mod scope;
+
+pub(crate) use scope::{WorkerScope, is_safe_to_resend};
+
+use super::libraries::{is_celery_chord, is_rq_key};
 use super::{RedisService, Session};
 use crate::lock::lock;
 use crate::store::{DELAY_WAIT_MAX, NodeHealth};
-use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
 use anser_model::{Key, KeyspaceId};
 use anser_proto::gateway::WorkerIdentity;
 use foldhash::HashMap;
@@ -148,31 +150,6 @@ pub(crate) struct JobRecord<'a>(&'a SessionWorker);
 impl Drop for JobRecord<'_> {
     fn drop(&mut self) {
         self.0.is_recording_job.set(false);
-    }
-}
-
-/// The connections on which a command waits for its worker's sake. Other programs may share the worker's
-/// address, and their libraries may time out just as a late command succeeds, and send it again.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum WorkerScope {
-    Nothing,
-    /// Those that have blocked for a job.
-    BlockedConnections,
-    /// All from the address of such a connection.
-    Host,
-}
-
-impl WorkerScope {
-    /// The scope for the commands of a plain request.
-    pub(crate) fn of(key: &Key, commands: &[Command]) -> WorkerScope {
-        if is_huey_queue(key) && commands.iter().any(takes_job) {
-            // Huey polls again after an error, but would lose a task that it takes just as it gives up.
-            WorkerScope::Nothing
-        } else if is_worker_key(key) || commands.iter().all(is_idempotent) {
-            WorkerScope::Host
-        } else {
-            WorkerScope::BlockedConnections
-        }
     }
 }
 
@@ -468,25 +445,5 @@ impl Session {
 
     fn worker_host(&self) -> Option<WorkerHost> {
         (!self.may_give_up_silently() && self.is_linearizable()).then(|| self.client.address.ip())
-    }
-}
-
-/// Whether a second execution leaves the same data. A worker of Celery takes a lock and binds its queues with
-/// such writes whenever it connects. `ZREM` is missing, since its reply hands over a job.
-fn is_idempotent(command: &Command) -> bool {
-    match command {
-        Command::String(StringCommand::Set { returns_old: false, .. }) => true,
-        Command::Set(SetCommand::Add(_) | SetCommand::Remove(_)) | Command::Key(KeyCommand::Delete) => true,
-        _ => is_safe_to_resend(command),
-    }
-}
-
-/// Whether a command is idempotent, and programs do not act on the reply of the write. That excludes `SADD`
-/// and `SET … NX`, with which they claim work.
-pub(super) fn is_safe_to_resend(command: &Command) -> bool {
-    match command {
-        Command::String(StringCommand::Set { presence: Presence::Any, returns_old: false, .. }) => true,
-        Command::Map(MapCommand::Set(_)) | Command::Key(KeyCommand::Expire { .. }) => true,
-        _ => command.is_read(),
     }
 }

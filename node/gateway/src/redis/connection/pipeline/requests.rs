@@ -38,7 +38,8 @@ impl CommandGroup {
         mut sequel: Sequel,
         mut result: Result<Vec<Reply>, StoreError>,
     ) -> Finished {
-        if result.is_err() {
+        if let Err(error) = &result {
+            session.note_huey_failure(&self.key, error);
             let attempt = async |start_by| {
                 session.execute_in_order(self.key.clone(), self.commands.clone(), start_by, None).await
             };

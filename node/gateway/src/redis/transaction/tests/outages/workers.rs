@@ -1,6 +1,7 @@
 //! The commands of a worker outwait an outage, on every connection from its host.
 
 mod consumers;
+mod huey;
 mod rq;
 mod sentinel;
 

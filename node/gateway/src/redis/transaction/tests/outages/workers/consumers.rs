@@ -2,6 +2,7 @@
 
 use super::super::super::{Request, eval};
 use super::super::{HANDSHAKE, Onset, dramatiq, is_error, request, run};
+use anser_resp::Frame;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -45,4 +46,19 @@ fn poll_of_huey_fails_at_the_usual_time() {
         outage.begin(Onset::Refusal, 20);
         assert!(is_error(&consumer.run("RPOP huey.redis.app").await, "NOREPLICAS"));
     });
+}
+
+#[test]
+fn acknowledgement_of_an_entry_outwaits_an_outage_on_any_connection() {
+    for onset in [Onset::Refusal, Onset::LostReply] {
+        run(async |consumer, pooled, outage| {
+            consumer.run(HANDSHAKE).await;
+            pooled.run(HANDSHAKE).await;
+            pooled.run("XGROUP CREATE events group 0 MKSTREAM").await;
+            pooled.run("XADD events 1-1 job a").await;
+            consumer.run("XREADGROUP GROUP group worker STREAMS events >").await;
+            outage.begin(onset, 100);
+            assert_eq!(pooled.run("XACK events group 1-1").await, Frame::Integer(1));
+        });
+    }
 }
