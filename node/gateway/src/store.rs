@@ -373,10 +373,8 @@ impl Store {
         // A shared request would outwait slow replicas even after its clients have left.
         if let Some(command) = acknowledgements::sharable(&commands)
             && !self.are_writes_slow()
-            && let has_client =
-                persistence.presence.is_some_and(|presence| presence() != ClientPresence::Unknown)
             && let Some(result) =
-                Box::pin(self.acknowledge(caller, keyspace, &key, command, start_by, has_client)).await
+                Box::pin(self.acknowledge(caller, keyspace, &key, command, start_by, persistence)).await
         {
             return result;
         }

@@ -21,8 +21,9 @@ const IDS_MAX: usize = 4;
 /// The longest time for which acknowledgements gather behind a request in flight.
 const GATHERING_MAX: Duration = Duration::from_millis(50);
 
-/// A stream, and the name of the client whose grants apply.
-type QueueName = (KeyspaceId, Key, String);
+/// A stream, the name of the client whose grants apply, and whether the requests are
+/// [patient](Persistence::is_patient).
+type QueueName = (KeyspaceId, Key, String, bool);
 
 /// The unsent acknowledgements, at most one per connection and stream. A queue exists while its task runs.
 #[derive(Default)]
@@ -77,11 +78,12 @@ impl Store {
         key: &Key,
         command: &Command,
         start_by: Instant,
-        has_client: bool,
+        persistence: Persistence<'_>,
     ) -> Option<Result<Executed, StoreError>> {
         // The request is authorized with the login of only one of its connections.
         self.check_caller(caller).ok()?;
-        let name = (keyspace.id, key.clone(), caller.name().to_owned());
+        let name = (keyspace.id, key.clone(), caller.name().to_owned(), persistence.is_patient);
+        let has_client = persistence.presence.is_some_and(|presence| presence() != ClientPresence::Unknown);
         let (result, receiver) = oneshot::channel();
         let acknowledgement = Acknowledgement {
             caller: caller.clone(),
@@ -97,11 +99,15 @@ impl Store {
     }
 
     async fn drain_acknowledgements(self, keyspace: Keyspace, name: QueueName) {
-        let (_, key, _) = &name;
+        let (_, key, _, is_patient) = &name;
         while let Some(batch) = self.0.acknowledgements.take(&name) {
             let is_full = batch.len() == COMMANDS_MAX;
-            let request =
-                spawn_local(self.clone().send_acknowledgements(keyspace.clone(), key.clone(), batch));
+            let request = spawn_local(self.clone().send_acknowledgements(
+                keyspace.clone(),
+                key.clone(),
+                batch,
+                *is_patient,
+            ));
             if !is_full {
                 // A slower request continues beside the next one.
                 let _ = timeout(GATHERING_MAX, request).await;
@@ -109,13 +115,24 @@ impl Store {
         }
     }
 
-    async fn send_acknowledgements(self, keyspace: Keyspace, key: Key, batch: Vec<Acknowledgement>) {
+    async fn send_acknowledgements(
+        self,
+        keyspace: Keyspace,
+        key: Key,
+        batch: Vec<Acknowledgement>,
+        is_patient: bool,
+    ) {
         let Some(oldest) = batch.iter().min_by_key(|member| member.start_by) else { return };
         let commands: Vec<_> = batch.iter().map(|member| member.command.clone()).collect();
         // It may be the first request to find the replicas slow.
         let has_client = batch.iter().any(|member| member.has_client);
         let presence = || if has_client { ClientPresence::Connected } else { ClientPresence::Unknown };
-        let persistence = Persistence { presence: Some(&presence), ..Persistence::after(oldest.start_by) };
+        // A request in doubt cannot see its clients leave, so only the age of its ID limits its patience.
+        let limits = match is_patient {
+            true => Persistence::patient(oldest.start_by, &|| true),
+            false => Persistence::after(oldest.start_by),
+        };
+        let persistence = Persistence { presence: Some(&presence), ..limits };
         let delivery =
             StoreDelivery::of(&oldest.caller, &keyspace, &key, &commands, oldest.start_by, persistence);
         let result = self.deliver(delivery, key, commands).await;
