@@ -34,12 +34,15 @@ fn full_nodes(cluster: &TestCluster, name: &str) -> f64 {
     cluster.metric("anser_keyspace_full", &[("keyspace", name), ("limit", "quota")])
 }
 
-/// Waits until every node gives this answer to a write of the key `probe`.
+/// Waits until every node gives this answer to a write of the key `refused`, and deletes that key. The
+/// proposer of another key may learn of the quota later.
 fn wait_for_answer(gateways: &Gateways, database: u32, start: &str) {
     for node in 0..gateways.cluster.nodes.len() {
         let mut connection = gateways.connect(node, database);
-        wait_for(start, PATIENCE, || connection.run("SET probe 1").to_string().contains(start));
+        wait_for(start, PATIENCE, || connection.run("SET refused 1").to_string().contains(start));
     }
+    let reply = gateways.connect(0, database).run("DEL refused").to_string();
+    assert!(["0", "1"].contains(&reply.as_str()), "{reply}");
 }
 
 #[test]
