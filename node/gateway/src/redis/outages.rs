@@ -109,7 +109,7 @@ impl<'a> OutageWait<'a> {
         let shared_end = session.record_worker_failure();
         // Slow attempts could look like separate outages.
         let usual_end = *self.worker_ends_at.get_or_insert(shared_end);
-        let is_unlimited = waits_for_room || session.does_host_run_rq_job();
+        let is_unlimited = waits_for_room || session.waits_without_limit();
         let ends_at = if is_unlimited { Instant::now() + DELAY_WAIT_MAX } else { usual_end };
         self.pause(ends_at, Sequel::Nothing).await?;
         session.waits.restart();
@@ -143,8 +143,9 @@ impl<'a> OutageWait<'a> {
             session.removals.waiting_writes.update(|count| count + 1);
         }
         // Only the connection limits this wait.
-        let is_for_rq = || self.worker_scope != WorkerScope::Nothing && session.does_host_run_rq_job();
-        if self.ends_at.is_some() && (sequel.has_only_copy() || is_for_rq()) {
+        let is_for_worker = || self.worker_scope != WorkerScope::Nothing && session.waits_without_limit();
+        let decides_job = sequel.has_only_copy() || sequel == Sequel::ReadBeforeBurial;
+        if self.ends_at.is_some() && (decides_job || is_for_worker()) {
             return Some(Instant::now() + DELAY_WAIT_MAX);
         }
         self.ends_at

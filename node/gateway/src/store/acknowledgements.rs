@@ -21,9 +21,16 @@ const IDS_MAX: usize = 4;
 /// The longest time for which acknowledgements gather behind a request in flight.
 const GATHERING_MAX: Duration = Duration::from_millis(50);
 
-/// A stream, the name of the client whose grants apply, and whether the requests are
-/// [patient](Persistence::is_patient).
-type QueueName = (KeyspaceId, Key, String, bool);
+/// The properties that the commands of one request share.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct QueueName {
+    keyspace: KeyspaceId,
+    stream: Key,
+    /// The name of the client whose grants apply.
+    caller: String,
+    /// See [`Persistence::is_patient`].
+    is_patient: bool,
+}
 
 /// The unsent acknowledgements, at most one per connection and stream. A queue exists while its task runs.
 #[derive(Default)]
@@ -82,7 +89,12 @@ impl Store {
     ) -> Option<Result<Executed, StoreError>> {
         // The request is authorized with the login of only one of its connections.
         self.check_caller(caller).ok()?;
-        let name = (keyspace.id, key.clone(), caller.name().to_owned(), persistence.is_patient);
+        let name = QueueName {
+            keyspace: keyspace.id,
+            stream: key.clone(),
+            caller: caller.name().to_owned(),
+            is_patient: persistence.is_patient,
+        };
         let has_client = persistence.presence.is_some_and(|presence| presence() != ClientPresence::Unknown);
         let (result, receiver) = oneshot::channel();
         let acknowledgement = Acknowledgement {
@@ -99,14 +111,13 @@ impl Store {
     }
 
     async fn drain_acknowledgements(self, keyspace: Keyspace, name: QueueName) {
-        let (_, key, _, is_patient) = &name;
         while let Some(batch) = self.0.acknowledgements.take(&name) {
             let is_full = batch.len() == COMMANDS_MAX;
             let request = spawn_local(self.clone().send_acknowledgements(
                 keyspace.clone(),
-                key.clone(),
+                name.stream.clone(),
                 batch,
-                *is_patient,
+                name.is_patient,
             ));
             if !is_full {
                 // A slower request continues beside the next one.

@@ -263,7 +263,12 @@ pub(crate) fn is_bookkeeping(key: &Key) -> bool {
             || name.starts_with(RQ_SCHEDULER)
             || (is_rq_key(key) && contains(name, RQ_CLEAN_UP_MARK))
     };
-    contains(name, CELERY_BINDING) || name.ends_with(CELERY_LOCK) || is_of_rq()
+    contains(name, CELERY_BINDING) || is_celery_lock(key) || is_of_rq()
+}
+
+/// Whether a key is the lock under which a consumer of Celery restores unacknowledged jobs.
+pub(super) fn is_celery_lock(key: &Key) -> bool {
+    key.as_bytes().ends_with(CELERY_LOCK)
 }
 
 /// Whether a key belongs to a chord of Celery. Only a worker runs a script or a transaction on it.

@@ -60,7 +60,9 @@ impl Drop for JobWrite<'_> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sequel {
     Nothing,
-    /// It adds elements. A read that [precedes a burial](Session::precedes_burial) waits like such a write.
+    /// It is a read that [precedes a burial](Session::precedes_burial), and waits like that write.
+    ReadBeforeBurial,
+    /// It adds elements.
     Addition,
     /// Likewise, after a script has taken the job from a sorted set. The two are a move, for which nearly
     /// full disks have room. Beside its push, Sidekiq adds the queue's name to a set.
@@ -80,7 +82,7 @@ pub(crate) enum Sequel {
 impl Sequel {
     /// Whether the write only adds a job, so that a late execution can at worst repeat that job.
     pub(crate) fn is_harmless_when_late(self) -> bool {
-        self == Sequel::Addition || self.has_only_copy()
+        matches!(self, Sequel::ReadBeforeBurial | Sequel::Addition) || self.has_only_copy()
     }
 
     /// Whether the write is known to hold the only copy of a job, which its library drops after an error.
@@ -277,7 +279,7 @@ impl Session {
     pub(crate) fn follows_removal(&self, sequel: Sequel, start_by: Instant) -> bool {
         match sequel {
             Sequel::Nothing => false,
-            Sequel::Addition | Sequel::DueJob | Sequel::ReturnedJob => true,
+            Sequel::ReadBeforeBurial | Sequel::Addition | Sequel::DueJob | Sequel::ReturnedJob => true,
             Sequel::Block => self.is_known_waiting() && self.is_soon_after_removal(start_by),
             Sequel::JobRecord => self.is_known_waiting(),
         }

@@ -1,8 +1,6 @@
 //! Sends a connection's commands on one key, and records what its later commands must know about the result.
 
-use super::libraries::{
-    deletes_huey_revocation, is_bookkeeping, is_huey_queue, is_rq_key, is_rq_queue, is_worker_key,
-};
+use super::libraries::{deletes_huey_revocation, is_bookkeeping, is_huey_queue, is_rq_queue, is_worker_key};
 use super::removals::{Sequel, is_push, takes_job};
 use super::workers::is_safe_to_resend;
 use super::{Session, unexpected_reply};
@@ -207,8 +205,8 @@ impl Session {
         }
         let caller = self.caller()?;
         let keyspace = self.keyspace()?;
-        if keyspace.is_linearizable && is_rq_key(key) {
-            self.record_rq_command();
+        if keyspace.is_linearizable {
+            self.record_connection_user(key);
         }
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = commands.iter().map(Command::payload_bytes).sum();

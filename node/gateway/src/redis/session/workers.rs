@@ -9,6 +9,7 @@
 //! Invariant (I-425): only a client that is known to wait counts as a worker.
 
 mod scope;
+mod wait_limit;
 
 pub(crate) use scope::{WorkerScope, is_safe_to_resend};
 
@@ -26,11 +27,10 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
+use wait_limit::{ConnectionUser, WorkerWait};
 
 /// Beyond this many hosts, those without a connection are forgotten early.
 const HOSTS_MAX: usize = 16_384;
-/// Failures of a connection belong to one outage if they are less than this apart.
-const OUTAGE_GAP: Duration = Duration::from_secs(10);
 /// How often a node that has started checks for its first quorum.
 const QUORUM_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -64,7 +64,6 @@ struct HostState {
     rq_jobs: usize,
     /// Whether another node has announced it. It may then run a job that this node has not handed over.
     is_announced: bool,
-    has_used_rq: bool,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
@@ -78,7 +77,6 @@ impl HostState {
             held_jobs: 0,
             rq_jobs: 0,
             is_announced: false,
-            has_used_rq: false,
             remembered_until: Instant::now(),
         }
     }
@@ -137,9 +135,7 @@ pub(super) struct SessionWorker {
     popping_host: Cell<Option<Arc<()>>>,
     /// Set while a [`PopAttempt`] exists.
     is_popping: Cell<bool>,
-    /// The first failure of its current pipeline in the current outage.
-    first_failure: Cell<Option<Instant>>,
-    last_failure: Cell<Option<Instant>>,
+    wait: WorkerWait,
     /// Set while a [`JobRecord`] exists.
     is_recording_job: Cell<bool>,
 }
@@ -167,8 +163,6 @@ impl WorkerHosts {
     pub(super) fn remember(&self, host: WorkerHost) {
         self.update(host, |state| {
             state.is_announced = true;
-            // The address may now belong to another program.
-            state.has_used_rq &= state.is_remembered();
             state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
         });
     }
@@ -263,6 +257,9 @@ impl Session {
         let blocked = blocked.get_or_insert_with(|| self.count_connection(host));
         blocked.release_job();
         blocked.is_rq = is_rq;
+        if is_rq {
+            self.worker.wait.user.set(ConnectionUser::Rq);
+        }
     }
 
     /// Records that the client polls for jobs, or reads them from a stream. That makes its host a worker.
@@ -320,20 +317,9 @@ impl Session {
         self.with_host_state(|state| state.pop_attempts > 0 || state.holds_job()).unwrap_or(false)
     }
 
-    /// Records a command on a key of RQ.
-    pub(super) fn record_rq_command(&self) {
-        self.with_host_state(|state| state.has_used_rq = true);
-    }
-
-    /// Whether RQ may run a job on the client's host. The client's commands then wait without a limit, since
-    /// RQ fails the job and exits if one of its connections closes. A client of Sentinel uses only one node.
-    pub(crate) fn does_host_run_rq_job(&self) -> bool {
-        let is_balanced = !self.would_move_after_error();
-        let runs_job = |state: &mut HostState| {
-            state.rq_jobs > 0
-                || (is_balanced && state.is_announced && state.has_used_rq && state.is_remembered())
-        };
-        self.with_host_state(runs_job).unwrap_or(false)
+    /// Whether RQ runs a job on the client's host. It fails the job and exits if a connection closes.
+    fn does_host_run_rq_job(&self) -> bool {
+        self.with_host_state(|state| state.rq_jobs > 0).unwrap_or(false)
     }
 
     /// Whether the connection is the one on which a worker of RQ takes its jobs.
@@ -371,6 +357,7 @@ impl Session {
     pub(crate) fn begin_job_record(&self) -> JobRecord<'_> {
         if let Some(host) = self.worker_host() {
             self.worker.is_recording_job.set(true);
+            self.worker.wait.user.set(ConnectionUser::CeleryConsumer);
             self.service.workers.update(host, |state| {
                 state.held_jobs = state.held_jobs.saturating_sub(1);
                 state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
@@ -414,28 +401,6 @@ impl Session {
         self.is_in_outage()
             || (self.would_move_after_error() && self.is_on_worker_host())
             || may_be_unknown_worker
-    }
-
-    /// Records a worker's failure, and returns the end of its wait. The commands of a pipeline fail one after
-    /// another, so they share that end.
-    pub(crate) fn record_worker_failure(&self) -> Instant {
-        let now = Instant::now();
-        let first_failure = self.worker.first_failure.get().filter(|_| self.is_in_outage()).unwrap_or(now);
-        self.worker.first_failure.set(Some(first_failure));
-        self.worker.last_failure.set(Some(now));
-        // The worker cannot block for a job again before the outage ends, however long that takes.
-        self.with_host_state(|state| state.remembered_until = now + DELAY_WAIT_MAX);
-        first_failure + DELAY_WAIT_MAX
-    }
-
-    /// Gives the next pipeline a wait of its own. Under a lasting overload, a worker's commands fail often,
-    /// but each of them soon succeeds.
-    pub(crate) fn end_worker_wait(&self) {
-        self.worker.first_failure.set(None);
-    }
-
-    fn is_in_outage(&self) -> bool {
-        self.worker.last_failure.get().is_some_and(|failure| Instant::now() < failure + OUTAGE_GAP)
     }
 
     fn with_host_state<T>(&self, visit: impl FnOnce(&mut HostState) -> T) -> Option<T> {

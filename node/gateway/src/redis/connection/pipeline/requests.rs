@@ -61,7 +61,8 @@ impl CommandGroup {
                 result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
             } else if session.precedes_burial(&self.key, &self.commands) {
                 let wait = OutageWait::new(session, WorkerScope::Nothing);
-                result = Box::pin(wait.repeat(Sequel::Addition, Instant::now(), result, attempt)).await;
+                let sequel = Sequel::ReadBeforeBurial;
+                result = Box::pin(wait.repeat(sequel, Instant::now(), result, attempt)).await;
             } else {
                 result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
             }

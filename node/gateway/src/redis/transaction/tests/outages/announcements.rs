@@ -188,8 +188,8 @@ fn successor_from_an_announced_process_outwaits_an_outage() {
 }
 
 #[test]
-fn announced_host_of_rq_outwaits_an_outage_of_any_length() {
-    for (key, expected) in [("rq:job:a", ":0\r\n"), ("other", "")] {
+fn announced_host_outwaits_an_outage_of_any_length() {
+    for (key, expected) in [("rq:job:a", ":0\r\n"), ("other", ":0\r\n"), ("unacked_mutex", "")] {
         run(async |child, _, outage| {
             receive(child, outage, waiting_host()).await;
             child.run(HANDSHAKE).await;

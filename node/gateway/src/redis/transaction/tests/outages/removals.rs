@@ -208,7 +208,7 @@ fn count_of_the_dead_set_outwaits_an_outage_only_on_the_host_of_a_worker() {
     ] {
         run(async |client, worker, outage| {
             worker.run(previous).await;
-            outage.begin(Onset::Refusal, 60);
+            outage.begin(Onset::Refusal, 1000);
             assert_eq!(client.run(count).await == Frame::Integer(0), waits, "{previous}, {count}");
         });
     }

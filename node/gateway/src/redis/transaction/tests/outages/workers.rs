@@ -4,6 +4,7 @@ mod consumers;
 mod huey;
 mod rq;
 mod sentinel;
+mod wait_limit;
 
 use super::super::threads::{Fault, run_with_faults};
 use super::super::{eval, job_record};
@@ -13,7 +14,6 @@ use crate::redis::session::workers::await_first_quorum;
 use crate::store::fake;
 use anser_model::ring::{Change, ChangeId, Properties};
 use anser_model::{KeyspaceId, KeyspaceName};
-use anser_proto::client::Failure;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
 use anser_resp::Frame;
@@ -176,17 +176,6 @@ fn overloaded_node_sheds_only_the_commands_of_other_clients() {
 }
 
 #[test]
-fn block_after_a_removal_closes_the_connection_of_a_worker_at_its_limit() {
-    run(async |popper, child, outage| {
-        start_worker(popper, child).await;
-        child.run("RPOP jobs").await;
-        outage.begin(Onset::Refusal, 1000);
-        send(child, "MULTI\nZREM index job\nHDEL unacked job\nEXEC\n").await;
-        assert_eq!(remaining_output(child).await, "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
-    });
-}
-
-#[test]
 fn shutdown_closes_the_connection_of_a_waiting_worker() {
     run(async |popper, child, outage| {
         start_worker(popper, child).await;
@@ -241,46 +230,6 @@ fn worker_gets_the_error_of_its_own_command_after_an_outage() {
         start_worker(popper, child).await;
         outage.begin(Onset::Refusal, 20);
         assert!(is_error(&child.run("GET jobs").await, "WRONGTYPE"));
-    });
-}
-
-#[test]
-fn worker_gets_the_error_that_its_library_takes_for_a_lost_connection() {
-    let fault = |execute: &ExecuteRequest| {
-        (execute.key.as_bytes() == "loading").then_some(Fault::Refusal(Failure::NotReady))
-    };
-    run_with_faults(fault, async |[mut popper, mut child, ..], _| {
-        popper.run(HANDSHAKE).await;
-        child.run(HANDSHAKE).await;
-        popper.run("BRPOP empty 1").await;
-        popper.fake.is_serving.set(false);
-        let sent = Instant::now();
-        assert!(is_error(&child.run("GET loading").await, "LOADING"));
-        assert!(sent.elapsed() > Duration::from_secs(140), "{:?}", sent.elapsed());
-    });
-}
-
-#[test]
-fn commands_of_a_pipeline_share_the_limit_of_the_wait() {
-    run(async |popper, child, outage| {
-        start_worker(popper, child).await;
-        outage.begin(Onset::Refusal, 1000);
-        let sent = Instant::now();
-        send(child, &String::from_iter((0..200).map(|key| format!("GET {key}\r\n")))).await;
-        // The connection closes instead of sending the last error.
-        assert_eq!(remaining_output(child).await.lines().filter(|line| line.starts_with('-')).count(), 199);
-        assert!(sent.elapsed() < Duration::from_secs(180), "{:?}", sent.elapsed());
-    });
-}
-
-#[test]
-fn each_pipeline_of_a_worker_has_its_own_limit() {
-    run(async |popper, child, outage| {
-        start_worker(popper, child).await;
-        for _ in 0..5 {
-            outage.begin(Onset::Refusal, 100);
-            assert_eq!(child.run("LLEN jobs").await, Frame::Integer(1));
-        }
     });
 }
 
@@ -398,21 +347,6 @@ fn other_clients_fail_at_the_usual_time() {
             let sent = Instant::now();
             assert!(is_error(&other.run("SET key value").await, "NOREPLICAS"), "{case}");
             assert!(sent.elapsed() < Duration::from_secs(5), "{case}");
-        });
-    }
-}
-
-#[test]
-fn connection_of_a_worker_closes_at_the_limit_of_its_wait() {
-    for input in ["LLEN jobs\n", "MULTI\nINCR a\nEXEC\n", "MULTI\nINCR a\nINCR b\nEXEC\n"] {
-        run(async |popper, child, outage| {
-            start_worker(popper, child).await;
-            outage.begin(Onset::Refusal, 1000);
-            let sent = Instant::now();
-            send(child, input).await;
-            let output = remaining_output(child).await;
-            assert!(output.lines().all(|line| line.starts_with('+')), "{input} {output}");
-            assert!((145..160).contains(&sent.elapsed().as_secs()), "{input} {:?}", sent.elapsed());
         });
     }
 }

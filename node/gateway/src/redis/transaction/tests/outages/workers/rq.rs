@@ -97,7 +97,7 @@ fn wait_has_a_limit_once_the_job_has_ended_or_the_node_has_left_its_cluster() {
                 popper.run("BLPOP rq:queue:default 1").await;
             }
             outage.begin(Onset::Refusal, 1000);
-            send(child, "LLEN jobs\r\n").await;
+            send(child, "LLEN rq:queue:default\r\n").await;
             assert_eq!(remaining_output(child).await, "");
         });
     }
