@@ -7,6 +7,8 @@ use std::process::{Command, Output};
 
 /// The directory for the logs of failing seeds.
 const LOGS: &str = env!("CARGO_TARGET_TMPDIR");
+/// The most seeds that are searched for a failure on lying disks.
+const LYING_SEEDS_MAX: u32 = 10;
 
 fn sim(line: &str) -> Output {
     let args = line.split_whitespace().chain(["--logs", LOGS]);
@@ -48,11 +50,15 @@ fn missing_situation_fails_require_coverage() {
 
 #[test]
 fn failing_seed_prints_a_replay_command_that_fails_identically() {
-    let output = sim("0 --profile disks --lying-disks --shrink");
+    // Each change of the protocol gives a seed another run, in which the lie may have no effect.
+    let (seed, output) = (0..LYING_SEEDS_MAX)
+        .map(|seed| (seed, sim(&format!("{seed} --profile disks --lying-disks --shrink"))))
+        .find(|(_, output)| !output.status.success())
+        .expect("a failing seed");
     assert_eq!(output.status.code(), Some(1));
+    let prefix = format!("seed {seed} profile disks: ");
     let output_text = stdout(&output);
-    let lines: Vec<&str> =
-        output_text.lines().filter(|line| line.starts_with("seed 0 profile disks: ")).collect();
+    let lines: Vec<&str> = output_text.lines().filter(|line| line.starts_with(&prefix)).collect();
     let [line] = lines.as_slice() else { panic!("one line: {output_text}") };
     let invariant = line.split_whitespace().nth(4).expect("an invariant");
     assert!(line.contains(" violated at ") && line.contains("--lying-disks"), "{line}");
@@ -62,7 +68,7 @@ fn failing_seed_prints_a_replay_command_that_fails_identically() {
     let (replay, _) = replay.split_once(';').expect("its end");
     let again = sim(replay);
     assert_eq!(again.status.code(), Some(1), "{replay}");
-    assert!(stdout(&again).contains(&format!("seed 0 profile disks: {invariant} violated at ")), "{replay}");
+    assert!(stdout(&again).contains(&format!("{prefix}{invariant} violated at ")), "{replay}");
 }
 
 #[test]
