@@ -8,7 +8,7 @@ from app_rq import enqueue, queue
 
 JOBS = range(200)
 WORKERS = 4
-# A blocked worker is disconnected after 8 s. A worker without a job waits for 150 s.
+# A blocked worker is disconnected after 8 s. A worker is remembered for 150 s after that.
 OUTAGES_S = [6, 20, 6, 180]
 IDLE_OUTAGE_S = 20
 JOBS_BETWEEN_OUTAGES = 30

@@ -7,6 +7,7 @@
 
 use super::RedisService;
 use crate::lock::lock;
+use crate::store::NodeHealth;
 use anser_proto::Capability;
 use anser_proto::gateway::{GatewayRequest, WorkerIdentity};
 use foldhash::HashSet;
@@ -55,6 +56,10 @@ pub(crate) async fn run(service: Rc<RedisService>) {
     let announcements = &service.announcements;
     loop {
         let _is_early = timeout(INTERVAL_MAX - INTERVAL_MIN, announcements.has_new_worker.notified()).await;
+        // The announcements of other nodes cannot arrive, but their workers' jobs go on.
+        if service.store.standing() == NodeHealth::Failing {
+            service.workers.remember_longer();
+        }
         let mut workers = service.workers.connected();
         workers.extend(std::mem::take(&mut *lock(&announcements.pending)));
         if service.store.cluster_version().supports(Capability::WorkerIds) {

@@ -51,6 +51,8 @@ const CELERY_CHORD: &[u8] = b"celery-taskset-meta-";
 /// The start of the sets that bind Celery's queues to its exchanges, and the lock of its clean-up.
 const CELERY_BINDING: &[u8] = b"_kombu.binding";
 const CELERY_LOCK: &[u8] = b"unacked_mutex";
+/// The ends of that lock, of the bindings for remote control and events, and of their deadlines.
+const CELERY_CONSUMER_ENDS: [&[u8]; 4] = [CELERY_LOCK, b".pidbox", b".celeryev", b".binding_deadlines"];
 /// The start of Celery's message, and two of its headers.
 const CELERY_MESSAGE_START: &[u8] = br#"{"body": "#;
 const CELERY_RETRIES: &[u8] = br#""retries": "#;
@@ -263,12 +265,12 @@ pub(crate) fn is_bookkeeping(key: &Key) -> bool {
             || name.starts_with(RQ_SCHEDULER)
             || (is_rq_key(key) && contains(name, RQ_CLEAN_UP_MARK))
     };
-    contains(name, CELERY_BINDING) || is_celery_lock(key) || is_of_rq()
+    contains(name, CELERY_BINDING) || name.ends_with(CELERY_LOCK) || is_of_rq()
 }
 
-/// Whether a key is the lock under which a consumer of Celery restores unacknowledged jobs.
-pub(super) fn is_celery_lock(key: &Key) -> bool {
-    key.as_bytes().ends_with(CELERY_LOCK)
+/// Whether a key is one that Celery's consumer uses, but its tasks do not.
+pub(super) fn is_celery_consumer_key(name: &[u8]) -> bool {
+    CELERY_CONSUMER_ENDS.iter().any(|end| name.ends_with(end))
 }
 
 /// Whether a key belongs to a chord of Celery. Only a worker runs a script or a transaction on it.

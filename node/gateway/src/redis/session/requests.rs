@@ -206,7 +206,7 @@ impl Session {
         let caller = self.caller()?;
         let keyspace = self.keyspace()?;
         if keyspace.is_linearizable {
-            self.record_connection_user(key);
+            self.record_used_key(key.as_bytes());
         }
         let is_write = !commands.iter().all(Command::is_read);
         let bytes = commands.iter().map(Command::payload_bytes).sum();

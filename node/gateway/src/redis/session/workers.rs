@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
-use wait_limit::{ConnectionUser, WorkerWait};
+use wait_limit::WorkerWait;
 
 /// Beyond this many hosts, those without a connection are forgotten early.
 const HOSTS_MAX: usize = 16_384;
@@ -62,8 +62,8 @@ struct HostState {
     held_jobs: usize,
     /// The number of the jobs of RQ among those of its connections.
     rq_jobs: usize,
-    /// Whether another node has announced it. It may then run a job that this node has not handed over.
-    is_announced: bool,
+    /// Whether it has a [consumer](Session::record_consumer), whose requests do not show when its jobs end.
+    has_consumer: bool,
     /// An outage closes a blocked connection. Its worker then connects again, and sends other commands first.
     remembered_until: Instant,
 }
@@ -76,7 +76,7 @@ impl HostState {
             connections_with_job: 0,
             held_jobs: 0,
             rq_jobs: 0,
-            is_announced: false,
+            has_consumer: false,
             remembered_until: Instant::now(),
         }
     }
@@ -156,15 +156,22 @@ impl WorkerHosts {
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(&host) {
             hosts.retain(|_, state| state.connections > 0);
         }
-        change(hosts.entry(host).or_insert_with(HostState::new));
+        let state = hosts.entry(host).or_insert_with(HostState::new);
+        // The address may now belong to another program.
+        state.has_consumer &= state.is_remembered();
+        change(state);
     }
 
     /// Remembers an announced host for as long as one whose last blocked connection has just closed.
     pub(super) fn remember(&self, host: WorkerHost) {
-        self.update(host, |state| {
-            state.is_announced = true;
+        self.update(host, |state| state.remembered_until = Instant::now() + DELAY_WAIT_MAX);
+    }
+
+    /// Renews the memory of all remembered hosts.
+    pub(super) fn remember_longer(&self) {
+        for state in lock(&self.states).values_mut().filter(|state| state.is_remembered()) {
             state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
-        });
+        }
     }
 
     /// Remembers that any library has sent a blocking pop from a host. Returns the host's shared value.
@@ -257,9 +264,6 @@ impl Session {
         let blocked = blocked.get_or_insert_with(|| self.count_connection(host));
         blocked.release_job();
         blocked.is_rq = is_rq;
-        if is_rq {
-            self.worker.wait.user.set(ConnectionUser::Rq);
-        }
     }
 
     /// Records that the client polls for jobs, or reads them from a stream. That makes its host a worker.
@@ -268,6 +272,7 @@ impl Session {
             && let Some(host) = self.worker_host()
         {
             self.worker.consuming.get_or_init(|| self.count_connection(host));
+            self.service.workers.update(host, |state| state.has_consumer = true);
         }
     }
 
@@ -317,9 +322,10 @@ impl Session {
         self.with_host_state(|state| state.pop_attempts > 0 || state.holds_job()).unwrap_or(false)
     }
 
-    /// Whether RQ runs a job on the client's host. It fails the job and exits if a connection closes.
-    fn does_host_run_rq_job(&self) -> bool {
-        self.with_host_state(|state| state.rq_jobs > 0).unwrap_or(false)
+    /// Whether a job may be running on the client's host.
+    fn may_host_run_job(&self) -> bool {
+        self.may_host_hold_job()
+            || self.with_host_state(|state| state.rq_jobs > 0 || state.has_consumer).unwrap_or(false)
     }
 
     /// Whether the connection is the one on which a worker of RQ takes its jobs.
@@ -357,7 +363,7 @@ impl Session {
     pub(crate) fn begin_job_record(&self) -> JobRecord<'_> {
         if let Some(host) = self.worker_host() {
             self.worker.is_recording_job.set(true);
-            self.worker.wait.user.set(ConnectionUser::CeleryConsumer);
+            self.worker.wait.is_of_celery_consumer.set(true);
             self.service.workers.update(host, |state| {
                 state.held_jobs = state.held_jobs.saturating_sub(1);
                 state.remembered_until = Instant::now() + DELAY_WAIT_MAX;
@@ -372,18 +378,13 @@ impl Session {
     }
 
     /// Whether the client is a worker that is known to wait, and for which waiting is better than an error.
-    /// A client of Sentinel may find another master. But RQ fails its job or exits if a connection closes.
+    /// A client of Sentinel may find another master. But a job that is running fails if a connection closes.
     pub(crate) fn waits_as_worker(&self, scope: WorkerScope) -> bool {
         let has_blocked = self.worker.blocked.borrow().is_some();
         let is_in_scope = match scope {
             WorkerScope::Nothing => false,
             WorkerScope::BlockedConnections => has_blocked,
-            WorkerScope::Host => {
-                has_blocked
-                    || !self.would_move_after_error()
-                    || self.stays_for_job()
-                    || self.does_host_run_rq_job()
-            }
+            WorkerScope::Host => has_blocked || !self.would_move_after_error() || self.may_host_run_job(),
         };
         is_in_scope && self.is_known_connected() && self.is_on_worker_host()
     }

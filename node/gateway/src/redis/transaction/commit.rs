@@ -115,6 +115,7 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
     let _job_write = (may_write && session.is_linearizable()).then(|| session.begin_job_write());
     let schedule = call.schedule().filter(|_| session.is_linearizable());
     session.record_dramatiq_call(call.arguments());
+    call.names().iter().for_each(|name| session.record_used_key(name));
     if are_of_bullmq_worker(call.names()) {
         session.record_consumer();
     }

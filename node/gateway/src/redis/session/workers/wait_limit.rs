@@ -1,12 +1,12 @@
 //! Decides for how long the commands of a worker outwait an outage.
 //!
 //! Most libraries drop a job or a result if their connection closes, so only their own socket timeout ends a
-//! wait. The connections that lose nothing close after [`DELAY_WAIT_MAX`], and can then find another node.
+//! wait. Celery's consumer has no such timeout, and would stay at a node that is cut off. It loses nothing if
+//! its connections close, so they do after [`DELAY_WAIT_MAX`]. Its tasks use other connections.
 
 use crate::redis::session::Session;
-use crate::redis::session::libraries::{is_celery_lock, is_rq_key};
+use crate::redis::session::libraries::is_celery_consumer_key;
 use crate::store::DELAY_WAIT_MAX;
-use anser_model::Key;
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -14,49 +14,26 @@ use tokio::time::Instant;
 /// Failures of a connection belong to one outage if they are less than this apart.
 const OUTAGE_GAP: Duration = Duration::from_secs(10);
 
-/// The program that uses a connection, as far as its commands have shown.
-#[derive(Clone, Copy, Default)]
-pub(super) enum ConnectionUser {
-    #[default]
-    Unknown,
-    /// It has no socket timeout, so it would stay at a node that is cut off. Its tasks use other connections.
-    CeleryConsumer,
-    /// Between jobs, a worker connects again after a close, but exits at its socket timeout.
-    Rq,
-}
-
 /// The waits of one connection.
 #[derive(Default)]
 pub(super) struct WorkerWait {
-    pub(super) user: Cell<ConnectionUser>,
+    pub(super) is_of_celery_consumer: Cell<bool>,
     /// The first failure of its current pipeline in the current outage.
     first_failure: Cell<Option<Instant>>,
     last_failure: Cell<Option<Instant>>,
 }
 
 impl Session {
-    /// Records the program that a command on a linearizable key reveals.
-    pub(crate) fn record_connection_user(&self, key: &Key) {
-        if is_rq_key(key) {
-            self.worker.wait.user.set(ConnectionUser::Rq);
-        } else if is_celery_lock(key) {
-            self.worker.wait.user.set(ConnectionUser::CeleryConsumer);
+    /// Records a command on a key, which may reveal Celery's consumer.
+    pub(crate) fn record_used_key(&self, name: &[u8]) {
+        if is_celery_consumer_key(name) {
+            self.worker.wait.is_of_celery_consumer.set(true);
         }
     }
 
     /// Whether the client is a worker whose commands wait for as long as it is connected.
     pub(crate) fn waits_without_limit(&self) -> bool {
-        // A client of Sentinel may find another master.
-        let would_move = self.would_move_after_error();
-        let user = self.worker.wait.user.get();
-        let is_unlimited = self.with_host_state(|host| match user {
-            ConnectionUser::CeleryConsumer => false,
-            _ if host.rq_jobs > 0 => true,
-            // Behind a load balancer, another node may have handed over a job.
-            ConnectionUser::Rq => host.is_remembered() && host.is_announced && !would_move,
-            ConnectionUser::Unknown => host.is_remembered() && !would_move,
-        });
-        is_unlimited.unwrap_or(false)
+        self.is_on_worker_host() && !self.worker.wait.is_of_celery_consumer.get()
     }
 
     /// Records a worker's failure, and returns the end of a wait that has a limit. The commands of a pipeline

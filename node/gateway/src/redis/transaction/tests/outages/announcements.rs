@@ -5,6 +5,7 @@
 use super::super::eval;
 use super::dramatiq::{PROCESS, call};
 use super::requeue::TAKE_ALL;
+use super::workers::refer;
 use super::*;
 use crate::redis::session::{announcements, peer_requests};
 use anser_model::NodeId;
@@ -200,4 +201,37 @@ fn announced_host_outwaits_an_outage_of_any_length() {
             assert_eq!(remaining_output(child).await, expected, "{key}");
         });
     }
+}
+
+#[test]
+fn announced_host_is_remembered_while_the_node_has_no_quorum() {
+    for has_quorum in [false, true] {
+        run(async |child, _, outage| {
+            receive(child, outage, waiting_host()).await;
+            start_announcing(child, outage).await;
+            child.run(HANDSHAKE).await;
+            child.fake.is_serving.set(has_quorum);
+            sleep(Duration::from_secs(170)).await;
+            outage.begin(Onset::Refusal, 20);
+            assert_eq!(child.run("SET result done").await == Frame::OK, !has_quorum);
+        });
+    }
+}
+
+#[test]
+fn announcement_does_not_revive_a_forgotten_consumer() {
+    run(async |child, consumer, outage| {
+        refer(outage);
+        child.run(HANDSHAKE).await;
+        child.run("XGROUP CREATE events group 0 MKSTREAM").await;
+        consumer.run(HANDSHAKE).await;
+        consumer.run("XREADGROUP GROUP group worker STREAMS events >").await;
+        consumer.stream.shutdown().await.unwrap();
+        sleep(Duration::from_secs(160)).await;
+        receive(child, outage, waiting_host()).await;
+        outage.begin(Onset::Refusal, 40);
+        outage.service.upgrade().unwrap().sentinel.fail();
+        send(child, "LLEN jobs\r\n").await;
+        assert_eq!(remaining_output(child).await, "");
+    });
 }

@@ -6,6 +6,8 @@ mod rq;
 mod sentinel;
 mod wait_limit;
 
+pub(super) use sentinel::refer;
+
 use super::super::threads::{Fault, run_with_faults};
 use super::super::{eval, job_record};
 use super::{Client, HANDSHAKE, Onset, is_error, remaining_output, request, run, run_with, send};

@@ -59,17 +59,20 @@ fn worker_in_burst_mode_outwaits_an_outage_once_it_has_taken_a_job() {
 #[test]
 fn worker_in_burst_mode_takes_its_next_job_after_an_outage_and_holds_none_after_its_last() {
     for pop in ["LPOP rq:queue:default", "LMOVE rq:queue:default rq:queue:default:intermediate LEFT RIGHT"] {
-        run(async |popper, _, outage| {
+        run(async |child, popper, outage| {
+            refer(outage);
+            child.run(HANDSHAKE).await;
             popper.run(HANDSHAKE).await;
-            popper.run("RPUSH rq:queue:default a b").await;
+            child.run("RPUSH rq:queue:default a b").await;
             popper.run(pop).await;
             sleep(Duration::from_secs(10)).await;
             outage.begin(Onset::Refusal, 100);
             assert_eq!(popper.run(pop).await, Frame::bulk("b"), "{pop}");
             assert_eq!(popper.run(pop).await, Frame::Null, "{pop}");
             outage.begin(Onset::Refusal, 1000);
-            send(popper, "LLEN jobs\r\n").await;
-            assert_eq!(remaining_output(popper).await, "", "{pop}");
+            outage.service.upgrade().unwrap().sentinel.fail();
+            send(child, "LLEN jobs\r\n").await;
+            assert_eq!(remaining_output(child).await, "", "{pop}");
         });
     }
 }
@@ -87,20 +90,14 @@ fn client_of_sentinel_outwaits_an_outage_of_any_length_while_its_host_runs_a_job
 }
 
 #[test]
-fn wait_has_a_limit_once_the_job_has_ended_or_the_node_has_left_its_cluster() {
-    for is_removed in [false, true] {
-        run(async |popper, child, outage| {
-            start_worker(popper, child).await;
-            if is_removed {
-                child.fake.mailboxes.set_removed();
-            } else {
-                popper.run("BLPOP rq:queue:default 1").await;
-            }
-            outage.begin(Onset::Refusal, 1000);
-            send(child, "LLEN rq:queue:default\r\n").await;
-            assert_eq!(remaining_output(child).await, "");
-        });
-    }
+fn wait_ends_once_the_node_has_left_its_cluster() {
+    run(async |popper, child, outage| {
+        start_worker(popper, child).await;
+        child.fake.mailboxes.set_removed();
+        outage.begin(Onset::Refusal, 1000);
+        send(child, "LLEN jobs\r\n").await;
+        assert_eq!(remaining_output(child).await, "");
+    });
 }
 
 #[test]

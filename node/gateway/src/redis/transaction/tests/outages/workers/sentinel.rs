@@ -11,7 +11,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep};
 
 /// Lets the next connection that uses data count as a client of Sentinel.
-pub(super) fn refer(outage: &Outage) {
+pub(in super::super) fn refer(outage: &Outage) {
     let service = outage.service.upgrade().unwrap();
     let host = service.store.config().reported_address().ip();
     service.sentinel.refer_backdated(Visitor { host, library: "redis-py".into() });
@@ -61,6 +61,23 @@ fn client_of_sentinel_waits_on_any_connection_while_its_host_runs_a_job() {
             sleep(Duration::from_secs(100)).await;
             fail_master(outage, Onset::Refusal);
             assert_eq!(child.run("HSET job state finished").await, Frame::Integer(1), "{pop}");
+        });
+    }
+}
+
+#[test]
+fn client_of_sentinel_outwaits_an_outage_of_any_length_while_its_host_may_run_a_job() {
+    for request_for_job in ["BRPOP jobs 1", "XREADGROUP GROUP group worker STREAMS events >"] {
+        run(async |child, consumer, outage| {
+            tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
+            refer(outage);
+            child.run(HANDSHAKE).await;
+            child.run("XGROUP CREATE events group 0 MKSTREAM").await;
+            consumer.run(HANDSHAKE).await;
+            consumer.run(request_for_job).await;
+            outage.begin(Onset::Refusal, 1000);
+            child.fake.is_serving.set(false);
+            assert_eq!(child.run("SET result done").await, Frame::OK, "{request_for_job}");
         });
     }
 }

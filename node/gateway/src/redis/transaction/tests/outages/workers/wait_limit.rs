@@ -1,18 +1,18 @@
 //! The wait of a worker has a limit only where its library loses nothing if the connection closes.
 
-use super::super::super::job_record;
 use super::super::super::threads::{Fault, run_with_faults};
+use super::super::super::{eval, job_record};
 use super::super::{Client, HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
-use super::sentinel::refer;
 use super::start_worker;
 use anser_proto::client::Failure;
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_resp::Frame;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, sleep};
 
-/// The command with which a consumer of Celery begins to restore unacknowledged jobs.
-const LOCK: &str = "SET unacked_mutex token NX PX 300000";
+/// A command that only Celery's consumer sends.
+const LOCK: &str = "GET unacked_mutex";
 
 async fn start_celery_consumer(popper: &mut Client<'_>, consumer: &mut Client<'_>) {
     start_worker(popper, consumer).await;
@@ -58,15 +58,28 @@ fn record_of_a_job_limits_only_the_later_waits_of_its_own_connection() {
 }
 
 #[test]
-fn wait_of_a_client_of_sentinel_has_a_limit() {
-    run(async |popper, child, outage| {
-        refer(outage);
-        start_worker(popper, child).await;
-        outage.begin(Onset::Refusal, 1000);
-        outage.service.upgrade().unwrap().sentinel.fail();
-        send(popper, "LLEN jobs\r\n").await;
-        assert_eq!(remaining_output(popper).await, "");
-    });
+fn only_the_keys_of_a_consumer_limit_the_waits_of_a_connection() {
+    for (command, is_limited) in [
+        (request("SET app:unacked_mutex token NX"), true),
+        (request("SMEMBERS _kombu.binding.reply.celery.pidbox"), true),
+        (request("SADD _kombu.binding.celeryev queue"), true),
+        (eval("return 1", "1 _kombu.binding_deadlines"), true),
+        (request("SMEMBERS _kombu.binding.celery"), false),
+        (request("HSET rq:worker:w state idle"), false),
+    ] {
+        run(async |popper, child, outage| {
+            start_worker(popper, child).await;
+            // Virtual time would jump to the next timeout whenever a script runs on its thread.
+            tokio::time::resume();
+            assert!(!child.call(command.clone()).await.is_error(), "{command:?}");
+            tokio::time::pause();
+            outage.begin(Onset::Refusal, 300);
+            send(child, "LLEN jobs\r\n").await;
+            sleep(Duration::from_secs(310)).await;
+            _ = child.stream.shutdown().await;
+            assert_eq!(remaining_output(child).await, if is_limited { "" } else { ":1\r\n" }, "{command:?}");
+        });
+    }
 }
 
 #[test]
