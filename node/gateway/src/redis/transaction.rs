@@ -358,6 +358,7 @@ impl MultiBlock {
         {
             return Box::pin(burial.run(session, arrival)).await.unwrap_or_else(executor::failed);
         }
+        self.keys.keys().for_each(|key| session.record_used_key(key.as_bytes()));
         let _record = records_celery_job(&self.actions).then(|| session.begin_job_record());
         if session.store().may_have_abandoned_writes()
             && let Err(error) = Box::pin(patience::outwait_abandoned(session, arrival)).await

@@ -51,7 +51,7 @@ const CELERY_CHORD: &[u8] = b"celery-taskset-meta-";
 /// The start of the sets that bind Celery's queues to its exchanges, and the lock of its clean-up.
 const CELERY_BINDING: &[u8] = b"_kombu.binding";
 const CELERY_LOCK: &[u8] = b"unacked_mutex";
-/// The ends of that lock, of the bindings for remote control and events, and of their deadlines.
+/// The ends of that lock, of the keys for remote control and events, and of the bindings' deadlines.
 const CELERY_CONSUMER_ENDS: [&[u8]; 4] = [CELERY_LOCK, b".pidbox", b".celeryev", b".binding_deadlines"];
 /// The start of Celery's message, and two of its headers.
 const CELERY_MESSAGE_START: &[u8] = br#"{"body": "#;

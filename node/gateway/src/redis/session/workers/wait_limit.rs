@@ -1,8 +1,9 @@
 //! Decides for how long the commands of a worker outwait an outage.
 //!
 //! Most libraries drop a job or a result if their connection closes, so only their own socket timeout ends a
-//! wait. Celery's consumer has no such timeout, and would stay at a node that is cut off. It loses nothing if
-//! its connections close, so they do after [`DELAY_WAIT_MAX`]. Its tasks use other connections.
+//! wait. Celery's consumer has no such timeout, and would stay at a node that is cut off. Once it has
+//! recorded its job, it loses nothing if its connections close, so they do after [`DELAY_WAIT_MAX`]. Its
+//! tasks use other connections.
 
 use crate::redis::session::Session;
 use crate::redis::session::libraries::is_celery_consumer_key;

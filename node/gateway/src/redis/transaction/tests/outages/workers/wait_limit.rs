@@ -83,6 +83,16 @@ fn only_the_keys_of_a_consumer_limit_the_waits_of_a_connection() {
 }
 
 #[test]
+fn declaration_of_a_queue_for_remote_control_has_a_limit() {
+    run(async |popper, consumer, outage| {
+        start_worker(popper, consumer).await;
+        outage.begin(Onset::Refusal, 1000);
+        send(consumer, "MULTI\nLLEN w.reply.celery.pidbox\nLLEN w.reply.celery.pidbox-3\nEXEC\n").await;
+        assert_eq!(remaining_output(consumer).await, "+OK\r\n+QUEUED\r\n+QUEUED\r\n");
+    });
+}
+
+#[test]
 fn block_after_a_removal_closes_the_connection_of_a_consumer_at_its_limit() {
     run(async |popper, child, outage| {
         start_celery_consumer(popper, child).await;
