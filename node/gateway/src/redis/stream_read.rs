@@ -52,13 +52,25 @@ pub(crate) async fn run(
 ) -> Result<Frame, StoreError> {
     read.parts.iter().try_for_each(|(_, command)| session.check(command))?;
     // Only the read of a group changes its stream.
-    if read.parts.iter().any(|(_, command)| !command.is_read()) {
+    let is_of_group = read.parts.iter().any(|(_, command)| !command.is_read());
+    if is_of_group {
         session.record_consumer();
     }
-    match pop::time_limit(read.blocking) {
-        Some(limit) => pop::note_outage(session, read_within(session, read, limit, arrival)).await,
-        None => read_first(session, read, None, arrival).await,
-    }
+    let limit = pop::time_limit(read.blocking);
+    let started = Instant::now();
+    let mut attempt = async |due| match limit {
+        Some(limit) => read_within(session, read, limit, started, due).await,
+        None => read_first(session, read, None, due).await,
+    };
+    let reading = async {
+        let result = attempt(arrival).await;
+        if result.is_ok() || !is_of_group {
+            return result;
+        }
+        // A worker of Taskiq ends its running jobs if this command fails or its connection closes.
+        Box::pin(session.repeat_read_for_worker(result, async |_| attempt(Instant::now()).await)).await
+    };
+    if limit.is_some() { pop::note_outage(session, reading).await } else { reading.await }
 }
 
 async fn read_first(
@@ -81,13 +93,14 @@ async fn read_first(
     Ok(read.frame(replies))
 }
 
+/// Reads, and then waits for entries until `limit` has passed since `started`.
 async fn read_within(
     session: &Session,
     read: &mut StreamRead,
     limit: Duration,
+    started: Instant,
     arrival: Instant,
 ) -> Result<Frame, StoreError> {
-    let started = Instant::now();
     let precedence = Precedence::new(session);
     let frame = read_first(session, read, Some(&precedence), arrival).await?;
     if frame != StreamRead::NOTHING {

@@ -1,10 +1,10 @@
 //! The commands that make a host a worker although it never sends a blocking pop.
 
 use super::super::super::{Request, eval};
-use super::super::{HANDSHAKE, Onset, dramatiq, is_error, request, run};
+use super::super::{HANDSHAKE, Onset, dramatiq, is_error, remaining_output, request, run, send};
 use anser_resp::Frame;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 fn script_on(key: &str) -> Request {
     eval("return 1", &format!("2 bull:mail:wait {key}"))
@@ -59,6 +59,47 @@ fn acknowledgement_of_an_entry_outwaits_an_outage_on_any_connection() {
             consumer.run("XREADGROUP GROUP group worker STREAMS events >").await;
             outage.begin(onset, 100);
             assert_eq!(pooled.run("XACK events group 1-1").await, Frame::Integer(1));
+        });
+    }
+}
+
+#[test]
+fn read_of_a_group_outwaits_an_outage_and_delivers_its_entry_once() {
+    for blocking in ["BLOCK 2000", ""] {
+        for onset in [Onset::Refusal, Onset::LostRequest, Onset::LostReply] {
+            run(async |consumer, _, outage| {
+                for line in [HANDSHAKE, "XGROUP CREATE events group 0 MKSTREAM", "XADD events 1-1 job a"] {
+                    consumer.run(line).await;
+                }
+                let read = format!("XREADGROUP GROUP group worker {blocking} STREAMS events >");
+                outage.begin(onset, 200);
+                let reply = consumer.run(&read).await;
+                assert!(!reply.is_error() && reply != Frame::Null, "{read}: {reply:?}");
+                assert_eq!(consumer.run(&read).await, Frame::Null, "{read}");
+            });
+        }
+    }
+}
+
+#[test]
+fn only_the_blocked_read_of_a_worker_survives_an_outage() {
+    for (greeting, read, waits) in [
+        (HANDSHAKE, "XREADGROUP GROUP group worker", true),
+        ("PING", "XREADGROUP GROUP group worker", false),
+        (HANDSHAKE, "XREAD", false),
+    ] {
+        run(async |consumer, _, outage| {
+            for line in [greeting, "XGROUP CREATE events group 0 MKSTREAM", "BRPOP empty 1"] {
+                consumer.run(line).await;
+            }
+            let position = if read == "XREAD" { "0" } else { ">" };
+            outage.begin(Onset::Refusal, 100);
+            send(consumer, &format!("{read} BLOCK 60000 STREAMS events {position}\r\nQUIT\r\n")).await;
+            let started = Instant::now();
+            let output = remaining_output(consumer).await;
+            assert_eq!(output.starts_with("*-1"), waits, "{greeting}, {read}: {output}");
+            // Its own timeout has passed meanwhile.
+            assert!(started.elapsed() < Duration::from_secs(110), "{:?}", started.elapsed());
         });
     }
 }
