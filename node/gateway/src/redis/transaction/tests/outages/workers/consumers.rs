@@ -65,13 +65,13 @@ fn acknowledgement_of_an_entry_outwaits_an_outage_on_any_connection() {
 
 #[test]
 fn read_of_a_group_outwaits_an_outage_and_delivers_its_entry_once() {
-    for blocking in ["BLOCK 2000", ""] {
+    for blocking in [" BLOCK 2000", ""] {
         for onset in [Onset::Refusal, Onset::LostRequest, Onset::LostReply] {
             run(async |consumer, _, outage| {
                 for line in [HANDSHAKE, "XGROUP CREATE events group 0 MKSTREAM", "XADD events 1-1 job a"] {
                     consumer.run(line).await;
                 }
-                let read = format!("XREADGROUP GROUP group worker {blocking} STREAMS events >");
+                let read = format!("XREADGROUP GROUP group worker{blocking} STREAMS events >");
                 outage.begin(onset, 200);
                 let reply = consumer.run(&read).await;
                 assert!(!reply.is_error() && reply != Frame::Null, "{read}: {reply:?}");
@@ -93,8 +93,9 @@ fn only_the_blocked_read_of_a_worker_survives_an_outage() {
                 consumer.run(line).await;
             }
             let position = if read == "XREAD" { "0" } else { ">" };
-            outage.begin(Onset::Refusal, 100);
             send(consumer, &format!("{read} BLOCK 60000 STREAMS events {position}\r\nQUIT\r\n")).await;
+            sleep(Duration::from_secs(1)).await;
+            outage.begin(Onset::Refusal, 100);
             let started = Instant::now();
             let output = remaining_output(consumer).await;
             assert_eq!(output.starts_with("*-1"), waits, "{greeting}, {read}: {output}");
