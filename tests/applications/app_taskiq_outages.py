@@ -1,4 +1,4 @@
-"""With the socket timeout that the manual advises, Taskiq's running jobs store their results in an outage."""
+"""With the socket timeout that the manual advises, Taskiq's running jobs survive an outage."""
 
 import asyncio
 
@@ -10,6 +10,7 @@ from app_taskiq import TASKIQ
 
 # They end before a blocking pop would be closed, after that, and after the outage.
 JOBS_S = [3, 15, 30]
+SUCCESSOR_S = 0
 OUTAGE_S = 25
 URL = f"{harness.url(0)}?socket_timeout=180"
 
@@ -21,6 +22,8 @@ client = redis.from_url(URL)
 async def work(seconds: int) -> int:
     harness.record(seconds)
     await asyncio.sleep(seconds)
+    if seconds != SUCCESSOR_S:
+        await work.kiq(SUCCESSOR_S)
     return seconds
 
 
@@ -31,7 +34,8 @@ def check() -> None:
         harness.wait_completed(JOBS_S)
         harness.pause([1, 2], OUTAGE_S)
         results = [harness.resolve(task.wait_result(timeout=60)).return_value for task in tasks]
+        harness.wait_for("the successors have run", lambda: len(harness.completed()) == 2 * len(JOBS_S))
         group = (broker.queue_name, broker.consumer_group_name)
         harness.wait_for("no entry is pending", lambda: client.xpending(*group)["pending"] == 0)
     assert results == JOBS_S
-    harness.assert_no_duplicates()
+    assert sorted(map(int, harness.completed())) == [SUCCESSOR_S] * len(JOBS_S) + JOBS_S

@@ -1,11 +1,9 @@
 //! Decides on which of a worker's connections a command outwaits an outage.
 
 use crate::redis::session::libraries::{is_huey_queue, is_worker_key};
-use crate::redis::session::removals::takes_job;
+use crate::redis::session::removals::{is_push, takes_job};
 use anser_model::Key;
-use anser_model::types::operation::{
-    Command, GroupCommand, KeyCommand, MapCommand, Presence, SetCommand, StreamCommand, StringCommand,
-};
+use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
 
 /// The connections on which a command waits for its worker's sake. Other programs may share the worker's
 /// address, and their libraries may time out just as a late command succeeds, and send it again.
@@ -24,7 +22,7 @@ impl WorkerScope {
         if is_huey_queue(key) && commands.iter().any(takes_job) {
             // Huey polls again after an error, but would lose a task that it takes just as it gives up.
             WorkerScope::Nothing
-        } else if is_worker_key(key) || commands.iter().all(is_idempotent) {
+        } else if is_worker_key(key) || commands.iter().all(may_wait_on_host) {
             WorkerScope::Host
         } else {
             WorkerScope::BlockedConnections
@@ -32,27 +30,24 @@ impl WorkerScope {
     }
 }
 
-/// Whether a second execution leaves the same data. A worker of Celery takes a lock and binds its queues with
-/// such writes whenever it connects. `ZREM` is missing, since its reply hands over a job.
-fn is_idempotent(command: &Command) -> bool {
+/// Whether a second execution leaves the same data, or at worst repeats a job. A worker of Celery takes a lock
+/// and binds its queues with such writes whenever it connects, and a job of Taskiq queues its successor.
+/// `ZREM` is missing, since its reply hands over a job.
+fn may_wait_on_host(command: &Command) -> bool {
     match command {
         Command::String(StringCommand::Set { returns_old: false, .. }) => true,
         Command::Set(SetCommand::Add(_) | SetCommand::Remove(_)) | Command::Key(KeyCommand::Delete) => true,
-        _ => is_safe_to_resend(command),
+        _ => is_push(command) || is_safe_to_resend(command),
     }
 }
 
 /// Whether a command is idempotent, and programs do not act on the reply of the write. That excludes `SADD`
-/// and `SET … NX`, with which they claim work.
+/// and `SET … NX`, with which they claim work. `XADD` counts, since a stream's consumers expect repetitions.
 pub(crate) fn is_safe_to_resend(command: &Command) -> bool {
     match command {
         Command::String(StringCommand::Set { presence: Presence::Any, returns_old: false, .. }) => true,
         Command::Map(MapCommand::Set(_)) | Command::Key(KeyCommand::Expire { .. }) => true,
-        Command::Stream { command, .. } if is_acknowledgement(command) => true,
+        Command::Stream { .. } => true,
         _ => command.is_read(),
     }
-}
-
-fn is_acknowledgement(command: &StreamCommand) -> bool {
-    matches!(command, StreamCommand::Group { command: GroupCommand::Acknowledge(_), .. })
 }

@@ -43,6 +43,7 @@ fn command_of_a_worker_outwaits_an_outage() {
         ("SET lock token NX PX 300000", Frame::OK),
         ("SADD bindings jobs", Frame::Integer(1)),
         ("WATCH jobs", Frame::OK),
+        ("RPUSH jobs c", Frame::Integer(2)),
     ];
     for (line, expected) in cases {
         run(async |popper, child, outage| {
@@ -55,7 +56,7 @@ fn command_of_a_worker_outwaits_an_outage() {
 
 #[test]
 fn write_that_is_unsafe_to_resend_waits_only_on_the_connection_that_has_blocked() {
-    for line in ["INCR count", "RPUSH jobs c", "ZREM schedule due", "LPOP jobs"] {
+    for line in ["INCR count", "ZREM schedule due", "LPOP jobs"] {
         run(async |popper, child, outage| {
             start_worker(popper, child).await;
             outage.begin(Onset::Refusal, 20);
@@ -305,6 +306,7 @@ fn write_in_doubt_waits_only_if_a_library_may_send_it_again() {
     for (line, success, waits) in [
         ("HSET job state started", Frame::Integer(1), true),
         ("INCR count", Frame::Integer(1), false),
+        ("RPUSH other a", Frame::Integer(1), false),
         ("SADD claimed a", Frame::Integer(1), false),
         ("SREM _kombu.binding.reply a", Frame::Integer(0), true),
         ("SET unacked_mutex token NX", Frame::OK, true),

@@ -104,3 +104,27 @@ fn only_the_blocked_read_of_a_worker_survives_an_outage() {
         });
     }
 }
+
+#[test]
+fn write_to_a_stream_outwaits_an_outage_on_any_connection_and_runs_once() {
+    for (line, length) in [
+        ("XADD events * job successor", 2),
+        ("XAUTOCLAIM events group other 0 0", 1),
+        ("XDEL events 1-1", 0),
+        ("XGROUP CREATE events second 0", 1),
+    ] {
+        for onset in [Onset::Refusal, Onset::LostRequest, Onset::LostReply] {
+            run(async |consumer, pooled, outage| {
+                for line in [HANDSHAKE, "XGROUP CREATE events group 0 MKSTREAM", "XADD events 1-1 job a"] {
+                    pooled.run(line).await;
+                }
+                consumer.run(HANDSHAKE).await;
+                consumer.run("XREADGROUP GROUP group worker STREAMS events >").await;
+                outage.begin(onset, 200);
+                let reply = pooled.run(line).await;
+                assert!(!reply.is_error(), "{line}: {reply:?}");
+                assert_eq!(pooled.run("XLEN events").await, Frame::Integer(length), "{line}");
+            });
+        }
+    }
+}
