@@ -30,8 +30,8 @@ impl WorkerScope {
     }
 }
 
-/// Whether a second execution leaves the same data, or at worst repeats a job. A worker of Celery takes a lock
-/// and binds its queues with such writes whenever it connects, and a job of Taskiq queues its successor.
+/// Whether a second execution leaves the same data, or at worst repeats a job. A worker of Celery takes a
+/// lock and binds its queues with such writes whenever it connects, and a job of Taskiq queues its successor.
 /// `ZREM` is missing, since its reply hands over a job.
 fn may_wait_on_host(command: &Command) -> bool {
     match command {
