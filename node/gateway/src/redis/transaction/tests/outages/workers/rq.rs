@@ -1,5 +1,6 @@
 //! A worker of RQ survives any outage, a write in doubt and full disks.
 
+use super::super::super::job_record;
 use super::super::super::threads::{Fault, run_with_faults};
 use super::super::{Client, HANDSHAKE, Onset, is_error, remaining_output, request, run, send};
 use super::sentinel::refer;
@@ -83,6 +84,8 @@ fn client_of_sentinel_outwaits_an_outage_of_any_length_while_its_host_runs_a_job
         tokio::task::spawn_local(monitor::run(outage.service.upgrade().unwrap()));
         refer(outage);
         start_worker(popper, child).await;
+        // A worker of Celery on the same host does not end the job of RQ.
+        popper.exec(job_record()).await;
         outage.begin(Onset::Refusal, 1000);
         child.fake.is_serving.set(false);
         assert_eq!(child.run("HSET job state finished").await, Frame::Integer(1));
