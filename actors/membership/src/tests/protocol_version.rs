@@ -132,6 +132,16 @@ fn version_of_a_member_is_published_for_requests_although_it_cannot_be_saved() {
 }
 
 #[test]
+fn reported_version_is_published_only_as_far_as_the_node_supports_it() {
+    let unknown: Version = postcard::from_bytes(&[u8::MAX]).unwrap();
+    let mut alone = at_oldest_version(3);
+    handshake(&mut alone, 1, Version::NEWEST);
+    let effects = alone.receive(1, Gossip::QueryClockReply { wall_ms: 5, cluster: unknown });
+    let is_own = |effect: &Effect| matches!(effect, Effect::Publish(Fact::ReportedProtocol(Version::NEWEST)));
+    assert!(effects.iter().any(is_own), "{effects:?}");
+}
+
+#[test]
 fn report_received_before_the_first_record_counts_if_from_a_member() {
     let mut alone = at_oldest_version(0);
     for n in [1, 2, 7] {

@@ -6,7 +6,7 @@ use super::single_node::{SingleNode, sent_gossip};
 use super::steps::{PEERS, RING, init_request, replies};
 use anser_machine::{DiskRequest, Effect, Fact, Feedback, SlotName};
 use anser_model::{ClusterId, RingVersion};
-use anser_proto::admin::AdminReply;
+use anser_proto::admin::{AdminReply, AdminRequest};
 use anser_proto::quorum::gossip::Gossip;
 use anser_proto::{Body, Refusal, Version};
 
@@ -73,6 +73,18 @@ fn record_that_has_waited_for_the_version_is_not_saved_on_a_failed_disk() {
     alone.receive_at(1, RingVersion(1), report(Version::NEWEST));
     alone.receive(1, push());
     alone.own(Feedback::DiskFailed);
+    assert!(!saves_ring(&alone.own(Feedback::FormatUpgraded(Version::NEWEST))));
+}
+
+#[test]
+fn record_that_has_waited_for_the_version_is_not_saved_after_a_withdrawal() {
+    let mut alone = at_oldest_version(0);
+    handshake(&mut alone, 1, Version::NEWEST);
+    alone.receive_at(1, RingVersion(1), report(Version::NEWEST));
+    alone.receive(1, push());
+    alone.ask(Body::Admin(AdminRequest::Withdraw));
+    assert!(saves_ring(&alone.run_ms(10_000)), "the mark of the withdrawal");
+    alone.own(Feedback::Saved { slot: SlotName::Ring });
     assert!(!saves_ring(&alone.own(Feedback::FormatUpgraded(Version::NEWEST))));
 }
 
