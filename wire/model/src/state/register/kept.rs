@@ -177,6 +177,13 @@ impl KeptReplies {
         recent.add(Record { hash, issued: latest, was_retry, replies: &[] });
     }
 
+    /// Frees the content of a reply that its receiver has, but whose ID must stay listed.
+    pub(super) fn clear_content(&mut self, hash: u64) {
+        if let Some(reply) = self.replies.iter_mut().find(|reply| reply.hash == hash) {
+            reply.content.clear();
+        }
+    }
+
     /// Ends the replies whose receivers have stopped asking. No attempt has a timestamp after `until`, so the
     /// horizons cover them all.
     pub(super) fn expire(&mut self, now_ms: u64, recent: &mut RecentRequests) {
@@ -214,9 +221,10 @@ impl KeptReplies {
             reply.overdue = reply.overdue.saturating_add(1);
             reply.heard_ms = now_ms;
         }
-        for KeptReply { keeping, was_retry, .. } in
-            self.replies.extract_if(.., |reply| reply.overdue >= OVERDUE_MAX)
-        {
+        // The record of a period in the future would refuse every request until that time.
+        let is_due =
+            |reply: &mut KeptReply| reply.overdue >= OVERDUE_MAX && reply.keeping.first.ms() <= now_ms;
+        for KeptReply { keeping, was_retry, .. } in self.replies.extract_if(.., is_due) {
             // For a retry without an extension, which a node of an earlier protocol version asks for.
             recent.raise_horizons(keeping.first, was_retry);
             let dropped = self.dropped.get_or_insert(keeping);
@@ -225,9 +233,10 @@ impl KeptReplies {
         }
     }
 
-    /// The time at which the longest silent receiver was last heard.
+    /// The time at which the longest silent receiver was last heard. A reply whose period is in the future
+    /// counts from the start of that period, since it cannot be dropped earlier.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
-        self.replies.iter().map(|reply| reply.heard_ms).min()
+        self.replies.iter().map(|reply| reply.heard_ms.max(reply.keeping.first.ms())).min()
     }
 
     /// The time from which the record of the dropped replies can be removed.

@@ -51,10 +51,11 @@ pub struct RequestExtension {
     pub first_issued_max: Option<Hlc>,
 }
 
-/// The period in which a receiver asks for a reply. It is the same in all attempts.
+/// The period in which a receiver asks for a reply. It changes between attempts only if the receiver's clock
+/// was ahead, and then moves back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keeping {
-    /// The timestamp of the first attempt.
+    /// The least timestamp of the attempts so far.
     pub first: Hlc,
     /// No attempt with a later timestamp is applied.
     pub until: Hlc,

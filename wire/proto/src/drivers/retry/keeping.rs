@@ -36,7 +36,7 @@ pub(super) struct ReplyKeeping {
 #[derive(Clone, Copy, Debug)]
 struct Attempts {
     rid: RequestId,
-    first: Hlc,
+    period: Keeping,
     latest: Hlc,
 }
 
@@ -76,12 +76,17 @@ impl ReplyKeeping {
         let Request { rid, issued, .. } = *request;
         // A new ID means that no earlier attempt was applied.
         self.attempts.take_if(|attempts| attempts.rid != rid);
-        let attempts = self.attempts.get_or_insert(Attempts { rid, first: issued, latest: issued });
+        let after = |duration_ms| Hlc::from_ms(issued.ms().saturating_add(duration_ms));
+        let period = Keeping { first: issued, until: after(self.asking_ms + CLOCK_MARGIN_MS) };
+        let attempts = self.attempts.get_or_insert(Attempts { rid, period, latest: issued });
         attempts.latest = attempts.latest.max(issued);
+        // After a clock that was ahead, the period must move back, or the nodes would refuse it for as long.
+        // Its end moves only as far as they demand, so that it still covers the earlier attempts.
+        attempts.period.first = attempts.period.first.min(issued);
+        attempts.period.until = attempts.period.until.min(after(ASKING_MS_MAX));
         self.is_in_flight = true;
-        let until = Hlc::from_ms(attempts.first.ms().saturating_add(self.asking_ms + CLOCK_MARGIN_MS));
         let extension = request.extension.get_or_insert_default();
-        extension.keeping = Some(Keeping { first: attempts.first, until });
+        extension.keeping = Some(attempts.period);
         extension.confirmations.clone_from(&self.carried);
     }
 

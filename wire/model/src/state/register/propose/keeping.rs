@@ -32,10 +32,13 @@ impl Request {
 impl Proposal {
     /// Removes the replies that a batch confirms, and those that have expired.
     pub(super) fn end_replies(&mut self, proposer: &ProposingReplica, requests: &[Request]) {
-        let confirmations = requests.iter().flat_map(Request::confirmations);
-        // A timestamp far ahead would move the horizons into the future. Its reply is dropped later instead.
-        for confirmation in confirmations.filter(|confirmation| confirmation.latest <= proposer.issued_max) {
-            self.kept.get_or_insert_default().confirm(*confirmation, &mut self.recent);
+        for confirmation in requests.iter().flat_map(Request::confirmations) {
+            if confirmation.latest <= proposer.issued_max {
+                self.kept.get_or_insert_default().confirm(*confirmation, &mut self.recent);
+            } else if let Some(kept) = &mut self.kept {
+                // This timestamp would move the horizons into the future. The reply is dropped later instead.
+                kept.clear_content(confirmation.hash);
+            }
         }
         let Some(kept) = &mut self.kept else { return };
         kept.expire(proposer.clock.ms(), &mut self.recent);

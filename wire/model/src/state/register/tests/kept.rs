@@ -167,12 +167,36 @@ fn confirmation_of_an_abandoned_request_keeps_its_first_attempt_from_popping() {
 }
 
 #[test]
-fn confirmation_from_a_clock_that_is_ahead_moves_no_horizon() {
-    let mut queue = Queue::new(1, 1);
+fn confirmation_from_a_clock_that_is_ahead_frees_the_share_and_moves_no_horizon() {
+    let mut queue = Queue::new(2, KEPT_BYTES_PER_RECEIVER_MAX);
     let pop = queue.pop(1);
     queue.run(&pop);
-    queue.confirm(&Request { issued: Hlc::from_ms(NOW_MS + DAY_MS), ..pop });
+    queue.confirm(&Request { issued: Hlc::from_ms(NOW_MS + DAY_MS), ..pop.clone() });
     assert_eq!(queue.kept(), 1);
+    assert_eq!(queue.run(&again(&pop)), Verdict::Forgotten);
+    let next = queue.pop(1);
+    assert_eq!(job(&queue.run(&next)), 1);
+}
+
+#[test]
+fn reply_from_a_clock_that_was_ahead_is_not_dropped_before_its_period() {
+    let mut queue = Queue::new(2, 1);
+    let right = queue.replica;
+    queue.wait(DAY_MS);
+    let misdated = queue.pop(1);
+    queue.run(&misdated);
+    queue.replica = right;
+    for _ in 0..2 * OVERDUE_MAX {
+        queue.wait(SILENCE_MS);
+        queue.read();
+    }
+    assert_eq!(queue.register.dead_from_ms(), Some(NOW_MS + DAY_MS), "tombstone GC waits too");
+    let next = queue.pop(2);
+    assert_eq!(job(&queue.run(&next)), 1);
+    queue.confirm(&next);
+    queue.wait(DAY_MS);
+    queue.read();
+    assert_eq!(queue.kept(), 0);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Tests of requests whose replies are kept.
 
 use super::*;
+use anser_model::state::register::{ASKING_MS_MAX, Keeping};
 use anser_model::{Hlc, RequestId};
 
 const UNSUPPORTED: Attempt = Attempt::Denied(Failure::Declined(Objection::ExtensionUnsupported));
@@ -68,6 +69,19 @@ fn attempts_share_their_period_until_the_request_is_reissued() {
     assert_eq!(first.confirmations(), [EARLIER]);
     assert_eq!(attempt(&mut driver, 1, 9).keeping(), first.keeping());
     assert_eq!(attempt(&mut driver, 2, 9).keeping().unwrap().first, Hlc::from_ms(9));
+}
+
+#[test]
+fn period_moves_back_after_a_clock_that_was_ahead() {
+    let asking_ms = HOUR.as_millis() as u64 + 1_000;
+    for (ahead_ms, until_ms) in [(1_200_000, 1_200_000 + asking_ms), (2 * ASKING_MS_MAX, 5 + ASKING_MS_MAX)] {
+        let mut driver = keeping();
+        attempt(&mut driver, 1, ahead_ms);
+        let period = Keeping { first: Hlc::from_ms(5), until: Hlc::from_ms(until_ms) };
+        assert_eq!(attempt(&mut driver, 1, 5).keeping(), Some(period));
+        assert_eq!(attempt(&mut driver, 1, 9).keeping(), Some(period));
+        assert_eq!(driver.take_confirmations()[1].latest, Hlc::from_ms(ahead_ms));
+    }
 }
 
 #[test]
