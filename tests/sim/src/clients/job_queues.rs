@@ -9,7 +9,7 @@ use crate::oracle::job_queues::{QUEUES, QueueIntent};
 use crate::profile::DEFAULT_TIMEOUT_US;
 use crate::rng::SimRng;
 use anser_model::RequestId;
-use anser_model::state::register::KEPT_BYTES_PER_RECEIVER_MAX;
+use anser_model::state::register::{ASKING_MS_MAX, KEPT_BYTES_PER_RECEIVER_MAX};
 use anser_model::types::operation::{Command, End, ListCommand};
 use anser_proto::client::Failure;
 use anser_proto::drivers::retry::Attempt;
@@ -31,6 +31,11 @@ const ABANDONED: u64 = 10_000;
 const LOST_REPLIES: u64 = 40_000;
 /// A long series of lost results outlasts the time after which an unasked reply is dropped.
 const LOST_REPLIES_MAX: u64 = 16;
+/// Probability, per million, that the clock of a receiver is ahead at the start of its pop.
+const FAST_CLOCKS: u64 = 20_000;
+/// The errors of such a clock. Nodes accept the first timestamp after a while, and the last one lies beyond
+/// every period for which a reply is kept.
+pub(crate) const AHEAD_MS: [u64; 3] = [3_000, 1_200_000, 2 * ASKING_MS_MAX];
 /// The longest timeout of the SDK's calls, which outlasts every outage.
 pub(crate) const TIMEOUT_US_MAX: u64 = 40 * SECOND;
 const TIMEOUTS_US: [u64; 3] = [DEFAULT_TIMEOUT_US, 5 * SECOND, TIMEOUT_US_MAX];
@@ -62,6 +67,7 @@ impl QueueIntent {
             is_move: false,
             is_abandoned: false,
             lost_replies: 0,
+            ahead_ms: 0,
         }
     }
 
@@ -93,7 +99,8 @@ impl QueueIntent {
     /// A random request of the SDK, whose caller chooses the timeout.
     pub fn random_call(now: u64, rng: &mut SimRng) -> QueueIntent {
         let timeout_us = TIMEOUTS_US[rng.index(TIMEOUTS_US.len())];
-        QueueIntent { timeout_us, ..QueueIntent::random(now, rng) }
+        let ahead_ms = if rng.chance(FAST_CLOCKS) { AHEAD_MS[rng.index(AHEAD_MS.len())] } else { 0 };
+        QueueIntent { timeout_us, ahead_ms, ..QueueIntent::random(now, rng) }
     }
 }
 

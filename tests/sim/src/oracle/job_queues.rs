@@ -25,6 +25,8 @@ pub(crate) struct QueueIntent {
     pub is_abandoned: bool,
     /// The number of results that the receiver loses before one arrives.
     pub lost_replies: u64,
+    /// If not zero, the SDK's first timestamp is this far ahead, and the answer to it is lost.
+    pub ahead_ms: u64,
 }
 
 /// The end of a request on a queue.

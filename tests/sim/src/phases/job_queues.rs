@@ -1,12 +1,12 @@
 //! Starts the clients of job queues, and checks the queues of the recovered cluster: beside a dead receiver,
-//! on nearly full disks, and once they are drained.
+//! after a fast clock, on nearly full disks, and once they are drained.
 
 use super::availability::is_at_rest;
 use super::ledgers::are_idle;
 use crate::calls;
 use crate::clients::Client;
 use crate::clients::job_queues::{
-    BUSY_QUEUE, HUGE_BYTES, HUGE_QUEUE, LARGE_BYTES, QueueClient, SMALL_BYTES, TIMEOUT_US_MAX,
+    AHEAD_MS, BUSY_QUEUE, HUGE_BYTES, HUGE_QUEUE, LARGE_BYTES, QueueClient, SMALL_BYTES, TIMEOUT_US_MAX,
 };
 use crate::cluster::Cluster;
 use crate::faults::space;
@@ -80,6 +80,7 @@ pub(super) fn check_queues(world: &mut World) {
     if calls::has_huge_elements(&world.cluster) {
         check_dead_receiver(world, rng);
     }
+    check_fast_clock(world, rng);
     for queue in 0..QUEUES {
         for result in drain(world, queue) {
             let checked = registers_make_progress::check_request(&"a pop", result.as_ref().err());
@@ -157,6 +158,20 @@ fn check_dead_receiver(world: &mut World, rng: &mut SimRng) {
     let checked =
         registers_make_progress::check_request(&"a pop beside a dead receiver", result.as_ref().err());
     world.cluster.recorder.verify(Invariant::DeadReceiversStallNothing, checked);
+}
+
+/// A pop is in doubt, and its first timestamp is in the future. Neither it nor the next pop may wait for that
+/// time, although its reply may fill its receiver's share.
+fn check_fast_clock(world: &mut World, rng: &mut SimRng) {
+    drain(world, HUGE_QUEUE);
+    let bytes = if calls::has_huge_elements(&world.cluster) { HUGE_BYTES } else { SMALL_BYTES };
+    let push = QueueIntent::push(HUGE_QUEUE, &[bytes, SMALL_BYTES], rng);
+    let ahead_ms = AHEAD_MS[rng.index(AHEAD_MS.len())];
+    let misdated = QueueIntent { ahead_ms, ..QueueIntent::pop(HUGE_QUEUE, 1) };
+    let result = run(world, push).and_then(|_| run(world, misdated));
+    let result = result.and_then(|_| run_within_own_timeout(world, QueueIntent::pop(HUGE_QUEUE, 1)));
+    let checked = registers_make_progress::check_request(&"a pop after a fast clock", result.as_ref().err());
+    world.cluster.recorder.verify(Invariant::RegistersMakeProgress, checked);
 }
 
 fn set_space(world: &mut World, nodes: &[usize], disk_space: DiskSpace) {

@@ -8,6 +8,7 @@ use crate::kernel::MS;
 use crate::observers::job_queues::observe_ending;
 use crate::oracle::job_queues::{QueueEnding, QueueIntent};
 use crate::recorder::Situation;
+use anser_model::Hlc;
 use anser_model::state::register::Request;
 use anser_proto::client::{ClientRequest, Outcome};
 use anser_proto::consensus::register::ExecuteRequest;
@@ -28,10 +29,15 @@ fn current(client: &mut Client) -> &mut QueueRequest {
     state(client).current.as_mut().expect("a request in flight")
 }
 
+/// Whether a client has the reply to this request kept.
+fn is_kept(client: &Client, intent: &QueueIntent) -> bool {
+    client.confirmations.is_some() && intent.command.hands_over_data()
+}
+
 /// Starts a client's next request. Random ones end with the faults.
 pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
     let began = env.recorder.now();
-    let intent = match state(env.client).script.take() {
+    let mut intent = match state(env.client).script.take() {
         Some(intent) => intent,
         None if env.is_healed => return None,
         None => QueueIntent::random_call(began, &mut env.client.rng),
@@ -46,7 +52,12 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
         candidates: registers::proposers(env, slot),
         delay_us: if is_delayed { env.client.rng.wait(DELAY_US) } else { 0 },
     };
-    let (rid, _) = env.stamp();
+    let (rid, issued) = env.stamp();
+    if !is_kept(env.client, &intent) {
+        intent.ahead_ms = 0;
+    } else if intent.ahead_ms > 0 {
+        env.client.clocks.issued.hlc = Hlc::from_ms(issued.ms() + intent.ahead_ms);
+    }
     state(env.client).current = Some(QueueRequest { intent, rid, began, is_extension_refused: false });
     Some(plan)
 }
@@ -76,6 +87,9 @@ pub(super) fn reissue(env: &mut Env<'_>, node_ms: Option<u64>) {
 pub(super) fn observe_reply(env: &mut Env<'_>, attempt: &Attempt) -> Option<u64> {
     let QueueRequest { intent, is_extension_refused, .. } = current(env.client);
     *is_extension_refused |= refuses_extension(attempt);
+    if std::mem::take(&mut intent.ahead_ms) > 0 {
+        return Some(env.client.rng.wait(LOST_REPLY_US));
+    }
     if !attempt.is_decided() || intent.lost_replies == 0 {
         return None;
     }
@@ -87,7 +101,7 @@ pub(super) fn observe_reply(env: &mut Env<'_>, attempt: &Attempt) -> Option<u64>
 pub(super) fn end(env: &mut Env<'_>, result: Result<Outcome, OpError>) -> u64 {
     let QueueRequest { intent, rid, began, is_extension_refused } =
         state(env.client).current.take().expect("a request in flight");
-    let is_kept = env.client.confirmations.is_some() && intent.command.hands_over_data();
+    let is_kept = is_kept(env.client, &intent);
     let result = result.map(|outcome| match outcome {
         Outcome::Executed(executed) => executed.replies,
         other => panic!("a request on a queue got {other:?}"),
