@@ -71,14 +71,17 @@ impl<'a> OutageWait<'a> {
         start_by: Instant,
     ) -> Option<Instant> {
         if error.is_damaged_key() {
-            // Only a repair ends that, and the key's other writers must see their own errors meanwhile.
-            self.session.heed_departure();
-            if !self.session.is_known_connected() {
-                return None;
-            }
-            self.worker_scope = WorkerScope::Nothing;
+            self.note_damage()?;
         }
         self.outwait(error.cause(), sequel, start_by).await
+    }
+
+    /// Ends the longer waits of a worker, since a key is damaged. Returns `None` if nothing may wait.
+    pub(super) fn note_damage(&mut self) -> Option<()> {
+        // Only a repair ends that, and the key's other writers must see their own errors meanwhile.
+        self.session.heed_departure();
+        self.worker_scope = WorkerScope::Nothing;
+        self.session.is_known_connected().then_some(())
     }
 
     /// Replaces the failed `result` of a write with that of further attempts.

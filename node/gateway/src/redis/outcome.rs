@@ -6,7 +6,8 @@ use crate::cause::Cause;
 use crate::store::StoreError;
 pub(crate) use anser_evaluator::REPLY_BYTES_MAX;
 use anser_evaluator::Refusal;
-use anser_resp::{ErrorClass, Frame};
+use anser_proto::objection::Objection;
+use anser_resp::{ErrorClass, ErrorReply, Frame};
 
 /// A connection closes beyond this size of unread output, if it is a subscriber or has stopped reading.
 pub(crate) const UNREAD_BYTES_MAX: usize = 64 << 20;
@@ -51,6 +52,11 @@ impl JointResult {
             error.frame()
         })
     }
+}
+
+/// Whether a reply is the frame of a [damaged key's error](StoreError::is_damaged_key).
+pub(crate) fn reports_damaged_key(error: &ErrorReply) -> bool {
+    error.message().ends_with(Objection::DamagedKey.to_string().as_bytes())
 }
 
 /// The error of a command or transaction that stops because its parts have returned [`REPLY_BYTES_MAX`].

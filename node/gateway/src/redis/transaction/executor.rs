@@ -19,7 +19,7 @@ use crate::cause::Cause;
 use crate::redis::keyspace;
 use crate::redis::long_locks::LongLockWait;
 use crate::redis::outages::OutageWait;
-use crate::redis::outcome::{JointResult, frame_bytes};
+use crate::redis::outcome::{JointResult, frame_bytes, reports_damaged_key};
 use crate::redis::session::Session;
 use crate::redis::session::libraries::{is_celery_result, is_huey_key};
 use crate::redis::session::workers::WorkerScope;
@@ -96,7 +96,8 @@ impl Block<'_> {
             // The other transactions have outwaited an outage by themselves.
             let may_wait =
                 is_one_request || matches!(choice, CommitChoice::OnePlan | CommitChoice::Transaction);
-            if may_wait && is_temporary {
+            let is_damaged = matches!(&ending, Err(Frame::Error(error)) if reports_damaged_key(error));
+            if may_wait && is_temporary && (!is_damaged || outage_wait.note_damage().is_some()) {
                 let sequel = patience::sequel_of(self.session, &self.items);
                 // The reply does not tell a timeout from overload.
                 let lacks_replicas =

@@ -224,6 +224,11 @@ fn read_of_a_damaged_key_fails_at_the_usual_time() {
             assert!(is_error(&worker.run(line).await, "NOREPLICAS"), "{line}");
             assert!(sent.elapsed() < Duration::from_secs(5), "{line}");
         }
+        worker.run("MULTI").await;
+        worker.run("GET damaged").await;
+        let sent = Instant::now();
+        assert!(is_error(&worker.run("EXEC").await, "NOREPLICAS"));
+        assert!(sent.elapsed() < Duration::from_secs(5));
     });
 }
 
