@@ -246,6 +246,7 @@ impl RegisterStep<'_> {
             issued_max: Hlc(latest.0.saturating_add(Hlc::from_ms(shard.config.limits.max_drift_ms).0)),
             default_ttl_ms: shard.assignment.as_ref().and_then(|ring| ring.ttl_ms(tree.keyspace)),
             value_bytes_max: shard.config.limits.value_bytes_max,
+            confirmed_ms: shard.confirmed_ms(now),
             reply_silence_ms: shard.config.limits.retry_window_ms,
             room: Room::of(lacks_room, !shard.disk_space.is_enough()),
         }

@@ -77,7 +77,7 @@ fn propose(register: &mut Register, commands: Vec<Command>, pages: &Pages) {
 gc_generation: anser_model::GcGeneration(0),
         issued_max: issued,
         default_ttl_ms: None,
-        value_bytes_max: 0, reply_silence_ms: 300_000, room: Room::Enough };
+        value_bytes_max: 0, confirmed_ms: None, reply_silence_ms: 300_000, room: Room::Enough };
     let request = Request { rid: RequestId { writer: 0, seq: 0 }, issued, retry: false, commands, extension: None };
     let extensions = Some(PageExtensions { removal_bytes: 0, unsized_bytes: 0 });
     let sizes = Some(PageSizes { extensions, ..PageSizes::default() });

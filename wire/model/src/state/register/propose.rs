@@ -44,6 +44,8 @@ pub struct ProposingReplica {
     pub default_ttl_ms: Option<u64>,
     /// The largest size that a command may grow a string to.
     pub value_bytes_max: usize,
+    /// The Unix time that has passed on the clocks of the other members too, if any of them has answered.
+    pub confirmed_ms: Option<u64>,
     /// A kept reply is usually overdue after its receiver has been silent for this long.
     pub reply_silence_ms: u64,
     /// The disk space for further data.
@@ -288,7 +290,7 @@ impl Proposal {
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         // A request that was applied gets its recorded result, even if it would be refused or blocked now.
-        let kept = match self.kept.as_mut().and_then(|kept| kept.ask(request, proposer.clock.ms())) {
+        let kept = match self.kept.as_mut().and_then(|kept| kept.ask(request, proposer.reply_clock_ms())) {
             Some(KeptResult::Replies(replies)) => Some(replies),
             Some(KeptResult::NoRoom) => return Verdict::NoRoomForAnyAttempt,
             None => None,
@@ -333,7 +335,7 @@ impl Proposal {
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
         if let Some(keeping) = request.keeping() {
             let result = KeptResult::Replies(request.recorded_part(&replies));
-            self.kept.get_or_insert_default().keep(request, keeping, result, proposer.clock.ms());
+            self.kept.get_or_insert_default().keep(request, keeping, result, proposer.reply_clock_ms());
         } else if let Some(record) = request.delivery_record(&replies) {
             self.recent.record(request, issued, &record, batch.paging.is_extended());
         } else {

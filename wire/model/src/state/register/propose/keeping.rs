@@ -8,6 +8,18 @@ use crate::state::register::kept::KeptResult;
 use crate::state::register::{ASKING_MS_MAX, KEPT_BYTES_MAX, Proposal};
 use crate::types::operation::{Command, EDITS_BYTES_MAX, KeyCommand, TransactionCommand};
 
+/// The confirmed time may trail a right clock by this much.
+const CONFIRMED_LAG_MS_MAX: u64 = 1_000;
+
+impl ProposingReplica {
+    /// The time by which kept replies age. It stays near the confirmed time, or a proposer whose clock is
+    /// ahead would end the replies of receivers that are still asking.
+    pub(super) fn reply_clock_ms(&self) -> u64 {
+        let limit_ms = self.confirmed_ms.map_or(u64::MAX, |ms| ms.saturating_add(CONFIRMED_LAG_MS_MAX));
+        self.clock.ms().min(limit_ms)
+    }
+}
+
 impl Request {
     /// Whether the request only deletes or restores its key, under any guards. It then needs no page, takes
     /// no lock and has a small reply.
@@ -41,19 +53,21 @@ impl Proposal {
             }
         }
         let Some(kept) = &mut self.kept else { return };
-        kept.expire(proposer.clock.ms(), &mut self.recent);
+        if proposer.confirmed_ms.is_some() {
+            kept.expire(proposer.reply_clock_ms(), &mut self.recent);
+        }
         self.kept.take_if(|kept| kept.is_empty());
     }
 
     pub(super) fn has_overdue_replies(&self, proposer: &ProposingReplica) -> bool {
         self.kept
             .as_ref()
-            .is_some_and(|kept| kept.has_overdue(proposer.clock.ms(), proposer.reply_silence_ms))
+            .is_some_and(|kept| kept.has_overdue(proposer.reply_clock_ms(), proposer.reply_silence_ms))
     }
 
     pub(super) fn count_overdue_replies(&mut self, proposer: &ProposingReplica) {
         if let Some(kept) = &mut self.kept {
-            kept.count_overdue(proposer.clock.ms(), proposer.reply_silence_ms, &mut self.recent);
+            kept.count_overdue(proposer.reply_clock_ms(), proposer.reply_silence_ms, &mut self.recent);
         }
     }
 
@@ -80,7 +94,12 @@ impl Proposal {
     pub(super) fn refuse_for_room(&mut self, proposer: &ProposingReplica, request: &Request) -> Verdict {
         let is_final = request.retry && proposer.room == Room::QuorumShortage;
         let Some(keeping) = request.keeping().filter(|_| is_final) else { return Verdict::NoRoom };
-        self.kept.get_or_insert_default().keep(request, keeping, KeptResult::NoRoom, proposer.clock.ms());
+        self.kept.get_or_insert_default().keep(
+            request,
+            keeping,
+            KeptResult::NoRoom,
+            proposer.reply_clock_ms(),
+        );
         Verdict::NoRoomForAnyAttempt
     }
 

@@ -26,8 +26,9 @@ impl Queue {
     }
 
     fn wait(&mut self, ms: u64) {
-        let ProposingReplica { clock, issued_max, .. } = proposer(1, self.replica.clock.ms() + ms);
-        self.replica = ProposingReplica { clock, issued_max, ..self.replica };
+        let ProposingReplica { clock, issued_max, confirmed_ms, .. } =
+            proposer(1, self.replica.clock.ms() + ms);
+        self.replica = ProposingReplica { clock, issued_max, confirmed_ms, ..self.replica };
     }
 
     fn plain(&mut self, command: Command) -> Request {
@@ -316,6 +317,24 @@ fn reply_expires_with_its_receivers_timeout_and_becomes_an_ordinary_result() {
     queue.crowd_out();
     assert!(matches!(queue.run(&last), Verdict::TooOld { .. }));
     assert_eq!(queue.run(&queue.restamped(&pop)), Verdict::Forgotten);
+}
+
+#[test]
+fn proposer_whose_clock_is_ahead_ends_no_reply() {
+    for (confirmed_ms, proposals) in [(None, 1), (Some(NOW_MS), 2 * OVERDUE_MAX)] {
+        let mut queue = Queue::new(1, 1);
+        let pop = queue.pop_for(1, 2_000);
+        queue.run(&pop);
+        let right = queue.replica;
+        for _ in 0..proposals {
+            queue.wait(2 * ASKING_MS_MAX);
+            queue.replica.confirmed_ms = confirmed_ms;
+            queue.read();
+            queue.replica = right;
+            queue.read();
+        }
+        assert_eq!(job(&queue.run(&again(&pop))), 0);
+    }
 }
 
 #[test]
