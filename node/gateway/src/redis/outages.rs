@@ -186,8 +186,8 @@ impl<'a> OutageWait<'a> {
 }
 
 impl Session {
-    /// Like [`OutageWait::repeat`], for a read. It waits only if its client is a worker.
-    pub(crate) async fn repeat_read_for_worker<T>(
+    /// Like [`OutageWait::repeat`], for an attempt that is safe to repeat. Only a worker waits.
+    pub(crate) async fn repeat_for_worker<T>(
         &self,
         mut result: Result<T, StoreError>,
         mut attempt: impl AsyncFnMut(Instant) -> Result<T, StoreError>,

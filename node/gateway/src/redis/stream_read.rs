@@ -68,7 +68,7 @@ pub(crate) async fn run(
             return result;
         }
         // A worker of Taskiq ends its running jobs if this command fails or its connection closes.
-        Box::pin(session.repeat_read_for_worker(result, async |_| attempt(Instant::now()).await)).await
+        Box::pin(session.repeat_for_worker(result, async |_| attempt(Instant::now()).await)).await
     };
     if limit.is_some() { pop::note_outage(session, reading).await } else { reading.await }
 }

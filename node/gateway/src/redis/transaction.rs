@@ -103,7 +103,7 @@ pub(crate) async fn watch(session: &Session, keys: &[Key], start_by: Instant) ->
     let mut result = attempt(start_by).await;
     if result.is_err() {
         result = Box::pin(session.repeat_after_delay(keys, result, attempt)).await;
-        result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
+        result = Box::pin(session.repeat_for_worker(result, attempt)).await;
     }
     match result {
         Ok(()) => Frame::OK,

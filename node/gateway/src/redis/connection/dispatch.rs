@@ -8,6 +8,7 @@ use crate::cause::Cause;
 use crate::redis::blocked::OUTAGE_MAX;
 use crate::redis::session::dramatiq::WorkerCall;
 use crate::redis::session::protected_keys::withheld;
+use crate::redis::session::workers::WorkerScope;
 use crate::redis::session::{Session, pubsub};
 use crate::redis::transaction::{self, MultiBlock};
 use crate::redis::{outcome, pop, stream_read};
@@ -303,6 +304,9 @@ impl CommandDispatcher {
         let Received { action, bytes, arrival } = barrier;
         let session = self.session.clone();
         let start_by = session.waits.start_by(arrival);
+        // These outwait an outage for a worker, so they must outwait an abandoned write that is in doubt too.
+        let waits_for_worker = matches!(action, Action::StreamRead(_) | Action::Script(_));
+        let scope = if waits_for_worker { WorkerScope::Host } else { WorkerScope::Nothing };
         match action {
             Action::Reply(frame) => pipeline.reply(frame),
             Action::Key { .. } | Action::Keys { .. } | Action::Publish(_) => {
@@ -310,24 +314,24 @@ impl CommandDispatcher {
             }
             Action::StreamRead(mut read) => {
                 self.is_blocking = read.blocking != Blocking::No;
-                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                self.add_ordered_barrier(bytes, scope, start_by, pipeline, async move |session| {
                     stream_read::run(session, &mut read, arrival).await
                 });
             }
             Action::Pop(pop) => {
                 self.is_blocking = pop.blocking != Blocking::No;
-                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                self.add_ordered_barrier(bytes, scope, start_by, pipeline, async move |session| {
                     pop::run(session, &pop, arrival).await
                 });
             }
             Action::Compound { compound, blocking } => {
                 self.is_blocking = blocking != Blocking::No;
-                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                self.add_ordered_barrier(bytes, scope, start_by, pipeline, async move |session| {
                     pop::run_compound(session, compound, blocking, arrival).await
                 });
             }
             Action::Keyspace(action) => {
-                self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                self.add_ordered_barrier(bytes, scope, start_by, pipeline, async move |session| {
                     Ok(session.run_on_keyspace(action, session.waits.start_by(arrival)).await)
                 })
             }
@@ -336,7 +340,7 @@ impl CommandDispatcher {
                 Some(kind) => pipeline.add_barrier(bytes, async move {
                     transaction::run_worker_call(&session, kind, action, arrival).await
                 }),
-                None => self.add_ordered_barrier(bytes, start_by, pipeline, async move |session| {
+                None => self.add_ordered_barrier(bytes, scope, start_by, pipeline, async move |session| {
                     Ok(transaction::run_script_action(session, action, session.waits.start_by(arrival)).await)
                 }),
             },
@@ -372,6 +376,7 @@ impl CommandDispatcher {
     fn add_ordered_barrier(
         &self,
         bytes: usize,
+        scope: WorkerScope,
         start_by: Instant,
         pipeline: &mut Pipeline,
         run: impl AsyncFnOnce(&Session) -> Result<Frame, StoreError> + 'static,
@@ -381,7 +386,7 @@ impl CommandDispatcher {
         pipeline.add_barrier(bytes, async move {
             let ordered = async {
                 if session.store().may_have_abandoned_writes() {
-                    Box::pin(outwait_abandoned(&session, is_blocking, start_by)).await?;
+                    Box::pin(outwait_abandoned(&session, is_blocking, scope, start_by)).await?;
                 }
                 run(&session).await
             };
@@ -432,7 +437,22 @@ fn is_named(arguments: &[Bytes], command: &str) -> bool {
     arguments.first().is_some_and(|name| name.eq_ignore_ascii_case(command.as_bytes()))
 }
 
+/// Waits for the abandoned writes to the keys of a barrier. One that is in doubt lasts as long as an outage.
 async fn outwait_abandoned(
+    session: &Session,
+    is_blocking: bool,
+    scope: WorkerScope,
+    start_by: Instant,
+) -> Result<(), StoreError> {
+    let attempt = async |start_by| outwait_abandoned_once(session, is_blocking, start_by).await;
+    let waiting = async {
+        let result = attempt(start_by).await;
+        if scope == WorkerScope::Host { session.repeat_for_worker(result, attempt).await } else { result }
+    };
+    if is_blocking { pop::note_outage(session, waiting).await } else { waiting.await }
+}
+
+async fn outwait_abandoned_once(
     session: &Session,
     is_blocking: bool,
     start_by: Instant,
@@ -442,5 +462,5 @@ async fn outwait_abandoned(
         return session.repeat_after_stall(attempt(start_by).await, attempt).await;
     }
     // It waits as in an outage, since its worker might exit on an error.
-    pop::note_outage(session, session.outwait_abandoned_patiently(start_by, OUTAGE_MAX)).await
+    session.outwait_abandoned_patiently(start_by, OUTAGE_MAX).await
 }

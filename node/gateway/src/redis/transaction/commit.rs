@@ -156,7 +156,7 @@ async fn run_script(session: &Session, call: ScriptCall, start_by: Instant) -> F
             let wait = OutageWait::new(session, WorkerScope::Host);
             result = Box::pin(wait.repeat(sequel, start_by, result, attempt)).await;
         } else {
-            result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
+            result = Box::pin(session.repeat_for_worker(result, attempt)).await;
         }
     }
     let result = match result {

@@ -169,14 +169,17 @@ pub(super) fn sequel_of(session: &Session, items: &[Item]) -> Sequel {
     }
 }
 
-/// Waits for the abandoned writes to the keys of a block. The record of a job waits as long as its client
-/// does.
+/// Waits for the abandoned writes to the keys of a block. A worker waits as in an outage, and the record of a
+/// job as long as its client does.
 pub(super) async fn outwait_abandoned(session: &Session, arrival: Instant) -> Result<(), StoreError> {
     loop {
         let result = outwait_abandoned_once(session, arrival).await;
         let again = async |_| outwait_abandoned_once(session, arrival).await;
         let result = session.repeat_after_stall(result, again).await;
-        if result.is_ok() || !session.is_recording_job() || RoomWait::new(session).pause().await.is_none() {
+        if !session.is_recording_job() {
+            return session.repeat_for_worker(result, again).await;
+        }
+        if result.is_ok() || RoomWait::new(session).pause().await.is_none() {
             return result;
         }
     }

@@ -64,7 +64,7 @@ impl CommandGroup {
                 let sequel = Sequel::ReadBeforeBurial;
                 result = Box::pin(wait.repeat(sequel, Instant::now(), result, attempt)).await;
             } else {
-                result = Box::pin(session.repeat_read_for_worker(result, attempt)).await;
+                result = Box::pin(session.repeat_for_worker(result, attempt)).await;
             }
         }
         Finished::Request { group: self, result }

@@ -260,6 +260,36 @@ fn script_of_a_worker_outwaits_an_outage() {
 }
 
 #[test]
+fn command_of_a_worker_outwaits_an_abandoned_pop_in_doubt() {
+    for (key, lines) in [
+        ("jobs", "EVAL \"return redis.call('RPUSH', KEYS[1], 'c')\" 1 jobs\n"),
+        ("jobs", "MULTI\nRPUSH jobs c\nEXEC\n"),
+        ("events", "XREADGROUP GROUP group worker STREAMS events >\n"),
+        ("events", "XREADGROUP GROUP group worker BLOCK 2000 STREAMS events >\n"),
+    ] {
+        run(async |leaver, worker, outage| {
+            leaver.run(HANDSHAKE).await;
+            for line in [HANDSHAKE, "XGROUP CREATE events group 0 MKSTREAM", "XADD events 1-1 job a"] {
+                worker.run(line).await;
+            }
+            outage.begin(Onset::LostRequest, 100);
+            send(leaver, &format!("BLPOP {key} 1\n")).await;
+            sleep(Duration::from_secs(5)).await;
+            leaver.stream.shutdown().await.unwrap();
+            sleep(Duration::from_secs(1)).await;
+            send(worker, lines).await;
+            sleep(Duration::from_millis(93_900)).await;
+            // Virtual time would jump to the next timeout whenever a script runs on its thread.
+            tokio::time::resume();
+            for _ in lines.lines() {
+                let reply = worker.read().await;
+                assert!(!reply.is_error() && reply != Frame::Null, "{lines}: {reply:?}");
+            }
+        });
+    }
+}
+
+#[test]
 fn script_of_a_chord_outwaits_an_outage_at_a_node_that_has_seen_no_worker() {
     for (key, waits) in [("celery-taskset-meta-7d3a.j", true), ("count", false)] {
         run(async |client, _, outage| {
