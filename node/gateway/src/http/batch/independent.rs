@@ -1,7 +1,8 @@
 //! Runs the operations of a batch that is not atomic, each as a request of its own.
 //!
 //! Invariant: the operations on one key run one at a time, in their order. After one that its client may
-//! repeat, or that may still take effect, the later ones do not run, since they would overtake it.
+//! repeat, or that may still take effect, the later ones do not run, since they would overtake it. Nor does a
+//! write after a get for which the response had no room, since it would discard a value that nobody has.
 
 use super::operation::{BatchOperation, WriteEffect};
 use super::pace::{KEYS_MAX, Pace};
@@ -58,9 +59,11 @@ impl IndependentBatch<'_> {
     /// Runs the operations on one key. Consecutive gets share one read.
     async fn in_order(&self, sequence: Vec<&BatchOperation>) {
         let mut unfinished = None;
+        let mut unread = None;
         let mut last_read = None;
         for operation in sequence {
-            let outcome = match (unfinished, &operation.change) {
+            let obstacle = unfinished.or(unread.filter(|_| operation.change.is_some()));
+            let outcome = match (obstacle, &operation.change) {
                 (Some(index), _) => Err(Problem::unavailable(format!(
                     "not attempted, since operation {index} on the same key did not finish; nothing was changed"
                 ))),
@@ -72,7 +75,9 @@ impl IndependentBatch<'_> {
             };
             if let Err(problem) = outcome {
                 if problem.is_temporary() || problem.is_unknown() {
-                    unfinished.get_or_insert(operation.index);
+                    unfinished.get_or_insert(obstacle.unwrap_or(operation.index));
+                } else if operation.change.is_none() && self.results.check_room().is_err() {
+                    unread.get_or_insert(operation.index);
                 }
                 self.results.set(operation.index, problem.into());
             }

@@ -251,10 +251,17 @@ fn no_operation_starts_after_a_stall_or_the_time_limit() {
 }
 
 #[test]
+fn write_does_not_discard_a_value_that_the_response_has_no_room_for() {
+    with_gateway(Mode::Available, async |gateway| {
+        let operations = [get("large"), get("large"), get("large"), get("large"), put("large"), put("k")];
+        assert_eq!(gateway.statuses(operations).await, [200, 200, 400, 400, 503, 200]);
+    });
+}
+
+#[test]
 fn reads_fail_beyond_the_memory_limits_but_writes_keep_their_results() {
     with_gateway(Mode::Available, async |gateway| {
-        let statuses = gateway.statuses([get("large"), get("large"), get("large"), put("large")]).await;
-        assert_eq!(statuses, [200, 200, 400, 200]);
+        assert_eq!(gateway.statuses([get("large"), get("large"), put("large")]).await, [200, 200, 200]);
         let _others = gateway.buffers.hold(vec![0; BUFFER_BYTES_MAX].into()).unwrap();
         assert_eq!(gateway.statuses([put("k"), get("large"), get("k")]).await, [200, 503, 200]);
         gateway.requests();
