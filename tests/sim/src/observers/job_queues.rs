@@ -13,7 +13,7 @@ use anser_proto::client::Failure;
 use anser_proto::drivers::retry::Cause;
 use bytes::Bytes;
 
-/// No reply is dropped or expires this soon after its request was applied.
+/// No reply is dropped this soon after its request was applied.
 const KEPT_US_MIN: u64 = RETRY_WINDOW_MS * MS;
 /// A confirmation whose timestamp is further ahead may free only the content of its reply.
 const CONFIRMATION_AHEAD_MS_MAX: u64 = 800;

@@ -57,7 +57,7 @@ pub(crate) async fn flush(shared: &ClientCore) {
         join_all(requests).await;
         drop(shared.confirmations.sending.write().await);
     };
-    // The remaining replies expire.
+    // The remaining replies are dropped later.
     let _sent = timeout(FLUSH_TIMEOUT, sent).await;
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
 
-/// A confirmation is discarded after this many failed requests. Its reply expires with its call's timeout.
+/// A confirmation is discarded after this many failed requests. Its key then drops the reply later.
 const FAILURES_MAX: u32 = 8;
 
 /// A key, with its keyspace.

@@ -3,12 +3,11 @@
 //! Invariant (I-320): while a receiver asks, its request is either listed here, or covered by the record of
 //! the dropped replies, or has never been applied. No horizon and no GC floor changes that.
 //!
-//! A reply ends in one of three ways:
+//! A reply ends in one of two ways. It does not end with its period, which may come from a wrong clock.
 //!
 //! | end | when | what remains |
 //! |---|---|---|
 //! | confirmed | the receiver says so | its ID, among the recent requests |
-//! | expired | the receiver's own time limit has passed | an ordinary recent result |
 //! | dropped | the key has been available several times, and the receiver has stayed silent | its period |
 //!
 //! The encoding is canonical. Numbers are sizes in bytes, and fields without one are varints.
@@ -93,9 +92,10 @@ impl KeptReply {
         self.content.len().max(KEPT_BYTES_MIN)
     }
 
-    /// A time far in the future comes from a wrong clock, and counts like one in the past.
+    /// A time in the future is no silence. Otherwise each change between proposers whose clocks differ would
+    /// count the reply as overdue.
     fn silence_ms(&self, now_ms: u64) -> u64 {
-        now_ms.abs_diff(self.heard_ms)
+        now_ms.saturating_sub(self.heard_ms)
     }
 }
 
@@ -184,15 +184,12 @@ impl KeptReplies {
         }
     }
 
-    /// Ends the replies whose receivers have stopped asking. No attempt has a timestamp after `until`, so the
-    /// horizons cover them all.
-    pub(super) fn expire(&mut self, now_ms: u64, recent: &mut RecentRequests) {
-        let has_ended = |keeping: &Keeping| keeping.until.ms().saturating_add(EXPIRY_MARGIN_MS) <= now_ms;
-        for reply in self.replies.extract_if(.., |reply| has_ended(&reply.keeping)) {
-            let KeptReply { hash, keeping, was_retry, content, .. } = reply;
-            recent.add(Record { hash, issued: keeping.until, was_retry, replies: &content });
-        }
-        if let Some(dropped) = self.dropped.take_if(|dropped| has_ended(dropped)) {
+    /// Ends the record of the dropped replies once their receivers have stopped asking. No attempt has a
+    /// timestamp after `until`, so the horizons cover them all.
+    pub(super) fn expire_dropped(&mut self, now_ms: u64, recent: &mut RecentRequests) {
+        if self.dropped_until_ms().is_some_and(|until_ms| until_ms <= now_ms)
+            && let Some(dropped) = self.dropped.take()
+        {
             recent.raise_horizons(dropped.until, true);
         }
     }

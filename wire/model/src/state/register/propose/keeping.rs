@@ -1,7 +1,8 @@
 //! The rules for requests whose replies are [kept](super::super::kept), and for their confirmations.
 //!
 //! Such a request may get a later timestamp under its ID, so that no horizon leaves it in doubt. Invariant
-//! (I-33): when its reply ends, a horizon or the record of dropped replies covers all those timestamps.
+//! (I-33): when its reply ends, a horizon or the record of dropped replies covers all those timestamps. The
+//! exception is an attempt from a clock that was ahead, which stays in transit until its reply is dropped.
 
 use super::{ProposingReplica, Request, Room, Verdict};
 use crate::state::register::kept::KeptResult;
@@ -12,8 +13,8 @@ use crate::types::operation::{Command, EDITS_BYTES_MAX, KeyCommand, TransactionC
 const CONFIRMED_LAG_MS_MAX: u64 = 1_000;
 
 impl ProposingReplica {
-    /// The time by which kept replies age. It stays near the confirmed time, or a proposer whose clock is
-    /// ahead would end the replies of receivers that are still asking.
+    /// The time by which kept replies age. It stays near the confirmed time. Otherwise a clock that is
+    /// ahead would postpone their drop, and would move the horizons into the future.
     pub(super) fn reply_clock_ms(&self) -> u64 {
         let limit_ms = self.confirmed_ms.map_or(u64::MAX, |ms| ms.saturating_add(CONFIRMED_LAG_MS_MAX));
         self.clock.ms().min(limit_ms)
@@ -42,7 +43,7 @@ impl Request {
 }
 
 impl Proposal {
-    /// Removes the replies that a batch confirms, and those that have expired.
+    /// Removes the replies that a batch confirms, and an expired record of dropped replies.
     pub(super) fn end_replies(&mut self, proposer: &ProposingReplica, requests: &[Request]) {
         for confirmation in requests.iter().flat_map(Request::confirmations) {
             if confirmation.latest <= proposer.issued_max {
@@ -54,7 +55,7 @@ impl Proposal {
         }
         let Some(kept) = &mut self.kept else { return };
         if proposer.confirmed_ms.is_some() {
-            kept.expire(proposer.reply_clock_ms(), &mut self.recent);
+            kept.expire_dropped(proposer.reply_clock_ms(), &mut self.recent);
         }
         self.kept.take_if(|kept| kept.is_empty());
     }

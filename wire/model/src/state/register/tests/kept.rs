@@ -184,6 +184,7 @@ fn reply_from_a_clock_that_was_ahead_is_not_dropped_before_its_period() {
     let mut queue = Queue::new(2, 1);
     let right = queue.replica;
     queue.wait(DAY_MS);
+    queue.replica.confirmed_ms = Some(NOW_MS);
     let misdated = queue.pop(1);
     queue.run(&misdated);
     queue.replica = right;
@@ -305,35 +306,49 @@ fn dropped_reply_is_unknown_under_every_timestamp_and_outlives_its_key() {
 }
 
 #[test]
-fn reply_expires_with_its_receivers_timeout_and_becomes_an_ordinary_result() {
-    let mut queue = Queue::new(2, 1);
+fn reply_outlives_its_period_and_no_attempt_pops_again_after_its_drop() {
+    let mut queue = Queue::new(2, 2 * RECENT_BYTES_MAX);
     let pop = queue.pop_for(1, 2_000);
     queue.run(&pop);
     queue.wait(1_900);
     let last = queue.restamped(&pop);
-    queue.wait(1_100);
+    queue.wait(DAY_MS);
+    queue.read();
     assert_eq!(job(&queue.run(&last)), 0);
-    assert_eq!(queue.kept(), 0);
-    queue.crowd_out();
+    queue.drop_replies(SILENCE_MS);
     assert!(matches!(queue.run(&last), Verdict::TooOld { .. }));
     assert_eq!(queue.run(&queue.restamped(&pop)), Verdict::Forgotten);
 }
 
 #[test]
-fn proposer_whose_clock_is_ahead_ends_no_reply() {
-    for (confirmed_ms, proposals) in [(None, 1), (Some(NOW_MS), 2 * OVERDUE_MAX)] {
-        let mut queue = Queue::new(1, 1);
-        let pop = queue.pop_for(1, 2_000);
+fn proposer_whose_clock_is_behind_ends_no_reply() {
+    let mut queue = Queue::new(1, 1);
+    let slow = queue.replica;
+    let pop = queue.pop(1);
+    queue.run(&pop);
+    for _ in 0..2 * OVERDUE_MAX {
+        queue.wait(DAY_MS);
+        queue.read();
+        queue.replica = slow;
+        queue.read();
+    }
+    assert_eq!(job(&queue.run(&again(&pop))), 0);
+}
+
+#[test]
+fn proposer_whose_clock_is_ahead_moves_no_horizon() {
+    for is_confirmed in [false, true] {
+        let mut queue = Queue::new(2, 1);
+        let pop = queue.pop(1);
         queue.run(&pop);
+        queue.drop_replies(SILENCE_MS);
         let right = queue.replica;
-        for _ in 0..proposals {
-            queue.wait(2 * ASKING_MS_MAX);
-            queue.replica.confirmed_ms = confirmed_ms;
-            queue.read();
-            queue.replica = right;
-            queue.read();
-        }
-        assert_eq!(job(&queue.run(&again(&pop))), 0);
+        queue.wait(2 * ASKING_MS_MAX);
+        queue.replica.confirmed_ms = right.confirmed_ms.filter(|_| is_confirmed);
+        queue.read();
+        queue.replica = right;
+        let next = queue.pop(2);
+        assert_eq!(job(&queue.run(&next)), 1);
     }
 }
 
