@@ -304,9 +304,7 @@ impl CommandDispatcher {
         let Received { action, bytes, arrival } = barrier;
         let session = self.session.clone();
         let start_by = session.waits.start_by(arrival);
-        // These outwait an outage for a worker, so they must outwait an abandoned write that is in doubt too.
-        let waits_for_worker = matches!(action, Action::StreamRead(_) | Action::Script(_));
-        let scope = if waits_for_worker { WorkerScope::Host } else { WorkerScope::Nothing };
+        let scope = WorkerScope::of_barrier(&action);
         match action {
             Action::Reply(frame) => pipeline.reply(frame),
             Action::Key { .. } | Action::Keys { .. } | Action::Publish(_) => {

@@ -1,9 +1,10 @@
 //! Decides on which of a worker's connections a command outwaits an outage.
 
-use crate::redis::session::libraries::{is_huey_queue, is_worker_key};
+use crate::redis::session::libraries::{is_huey_queue, is_rq_queue, is_worker_key};
 use crate::redis::session::removals::{is_push, takes_job};
 use anser_model::Key;
 use anser_model::types::operation::{Command, KeyCommand, MapCommand, Presence, SetCommand, StringCommand};
+use anser_resp::{Action, Blocking};
 
 /// The connections on which a command waits for its worker's sake. Other programs may share the worker's
 /// address, and their libraries may time out just as a late command succeeds, and send it again.
@@ -27,6 +28,19 @@ impl WorkerScope {
         } else {
             WorkerScope::BlockedConnections
         }
+    }
+
+    /// The scope for a barrier's wait behind abandoned writes. It is that of the barrier's own requests.
+    pub(crate) fn of_barrier(action: &Action) -> WorkerScope {
+        let waits_on_host = match action {
+            Action::StreamRead(_) | Action::Script(_) => true,
+            Action::Pop(pop) => pop.blocking == Blocking::No && pop.keys.iter().all(is_rq_queue),
+            Action::Compound { compound, blocking } => {
+                *blocking == Blocking::No && compound.source_list().is_some_and(is_rq_queue)
+            }
+            _ => false,
+        };
+        if waits_on_host { WorkerScope::Host } else { WorkerScope::Nothing }
     }
 }
 

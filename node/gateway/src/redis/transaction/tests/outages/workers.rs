@@ -264,6 +264,7 @@ fn command_of_a_worker_outwaits_an_abandoned_pop_in_doubt() {
     for (key, lines) in [
         ("jobs", "EVAL \"return redis.call('RPUSH', KEYS[1], 'c')\" 1 jobs\n"),
         ("jobs", "MULTI\nRPUSH jobs c\nEXEC\n"),
+        ("rq:queue:mail", "LMOVE rq:queue:mail rq:queue:mail:intermediate LEFT RIGHT\n"),
         ("events", "XREADGROUP GROUP group worker STREAMS events >\n"),
         ("events", "XREADGROUP GROUP group worker BLOCK 2000 STREAMS events >\n"),
     ] {
@@ -272,6 +273,7 @@ fn command_of_a_worker_outwaits_an_abandoned_pop_in_doubt() {
             for line in [HANDSHAKE, "XGROUP CREATE events group 0 MKSTREAM", "XADD events 1-1 job a"] {
                 worker.run(line).await;
             }
+            worker.run("RPUSH rq:queue:mail a b").await;
             outage.begin(Onset::LostRequest, 100);
             send(leaver, &format!("BLPOP {key} 1\n")).await;
             sleep(Duration::from_secs(5)).await;
