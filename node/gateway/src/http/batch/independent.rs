@@ -8,6 +8,7 @@ use super::operation::{BatchOperation, WriteEffect};
 use super::pace::{KEYS_MAX, Pace};
 use super::read_window::{ReadWindow, UNKNOWN_VALUE_BYTES};
 use super::results::{BatchResults, ResultJson};
+use crate::cause::Cause;
 use crate::http::documents::revision_of;
 use crate::http::json_writer::value_bytes;
 use crate::http::problem::Problem;
@@ -62,20 +63,26 @@ impl IndependentBatch<'_> {
         let mut unread = None;
         let mut last_read = None;
         for operation in sequence {
-            let obstacle = unfinished.or(unread.filter(|_| operation.change.is_some()));
-            let outcome = match (obstacle, &operation.change) {
-                (Some(index), _) => Err(Problem::unavailable(format!(
+            let outcome = match (unfinished, unread, &operation.change) {
+                (Some(index), ..) => Err(Problem::unavailable(format!(
                     "not attempted, since operation {index} on the same key did not finish; nothing was changed"
                 ))),
-                (None, Some(change)) => {
+                // It has the status of the get, so that no client repeats it without that get.
+                (None, Some(index), Some(_)) => Err(Problem::new(
+                    Cause::Limit,
+                    format!(
+                        "not attempted, since the response had no room for operation {index} on the same key"
+                    ),
+                )),
+                (None, None, Some(change)) => {
                     last_read = None;
                     self.write(operation, change).await
                 }
-                (None, None) => self.read(operation, &mut last_read).await,
+                (None, _, None) => self.read(operation, &mut last_read).await,
             };
             if let Err(problem) = outcome {
                 if problem.is_temporary() || problem.is_unknown() {
-                    unfinished.get_or_insert(obstacle.unwrap_or(operation.index));
+                    unfinished.get_or_insert(operation.index);
                 } else if operation.change.is_none() && self.results.check_room().is_err() {
                     unread.get_or_insert(operation.index);
                 }

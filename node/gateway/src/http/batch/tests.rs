@@ -254,7 +254,7 @@ fn no_operation_starts_after_a_stall_or_the_time_limit() {
 fn write_does_not_discard_a_value_that_the_response_has_no_room_for() {
     with_gateway(Mode::Available, async |gateway| {
         let operations = [get("large"), get("large"), get("large"), get("large"), put("large"), put("k")];
-        assert_eq!(gateway.statuses(operations).await, [200, 200, 400, 400, 503, 200]);
+        assert_eq!(gateway.statuses(operations).await, [200, 200, 400, 400, 400, 200]);
     });
 }
 
