@@ -15,7 +15,7 @@ use anser_proto::drivers::retry::{ConfirmationQueue, OpError, RetryKind};
 use std::time::Duration;
 
 /// The SDK discards a confirmation after this many failed requests.
-const FAILURES_MAX: u32 = 8;
+const FAILURES_MAX: u32 = 360;
 /// One in this many clients has an SDK that knows no kept replies.
 const OLD_STYLE_ONE_IN: usize = 4;
 

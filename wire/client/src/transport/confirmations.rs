@@ -9,8 +9,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
 use tokio::time::Instant;
 
-/// A confirmation is discarded after this many failed requests. Its key then drops the reply later.
-const FAILURES_MAX: u32 = 8;
+/// A confirmation is discarded after this many failed requests, which take about an hour.
+const FAILURES_MAX: u32 = 360;
 
 /// A key, with its keyspace.
 pub(crate) type RegisterName = (KeyspaceName, Key);

@@ -61,9 +61,9 @@ impl Proposal {
     }
 
     pub(super) fn has_overdue_replies(&self, proposer: &ProposingReplica) -> bool {
-        self.kept
-            .as_ref()
-            .is_some_and(|kept| kept.has_overdue(proposer.reply_clock_ms(), proposer.reply_silence_ms))
+        // An unconfirmed clock may be ahead. Its count would then postpone the next one for as long.
+        let kept = self.kept.as_ref().filter(|_| proposer.confirmed_ms.is_some());
+        kept.is_some_and(|kept| kept.has_overdue(proposer.reply_clock_ms(), proposer.reply_silence_ms))
     }
 
     pub(super) fn count_overdue_replies(&mut self, proposer: &ProposingReplica) {

@@ -336,6 +336,21 @@ fn proposer_whose_clock_is_behind_ends_no_reply() {
 }
 
 #[test]
+fn proposer_whose_clock_is_ahead_does_not_postpone_a_drop() {
+    for confirmed_ms in [None, Some(NOW_MS)] {
+        let mut queue = Queue::new(1, 1);
+        let pop = queue.pop(1);
+        queue.run(&pop);
+        let right = queue.replica;
+        queue.wait(DAY_MS);
+        queue.replica.confirmed_ms = confirmed_ms;
+        queue.read();
+        queue.replica = right;
+        queue.drop_replies(SILENCE_MS);
+    }
+}
+
+#[test]
 fn proposer_whose_clock_is_ahead_moves_no_horizon() {
     for is_confirmed in [false, true] {
         let mut queue = Queue::new(2, 1);
