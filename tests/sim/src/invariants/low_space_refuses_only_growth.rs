@@ -27,6 +27,11 @@ pub(crate) fn check_success(
     }
 }
 
+/// Whether a request has failed for lack of space, without effect.
+pub(crate) fn is_refusal(result: &Result<Vec<Reply>, OpError>) -> bool {
+    matches!(result, Err(OpError { maybe_applied: false, cause: Cause::Denied(Failure::DiskFull), .. }))
+}
+
 /// Checks the pushes that begin once only `with_room` replicas have space, which are no majority. Each of
 /// those may apply one push as a proposer, before the votes on it reveal the shortage.
 pub(crate) fn check_refusals(
@@ -37,7 +42,7 @@ pub(crate) fn check_refusals(
     for result in results {
         match result {
             Ok(_) => applied += 1,
-            Err(OpError { maybe_applied: false, cause: Cause::Denied(Failure::DiskFull), .. }) => {}
+            Err(_) if is_refusal(result) => {}
             Err(error) => return Err(format!("a push ended with {error:?} while no majority had space")),
         }
     }
