@@ -146,7 +146,7 @@ fn skew_clock(world: &mut World) {
     // Two members have no majority that could correct a lasting error.
     let leaving =
         world.cluster.oracle.newest.roster.iter().filter(|entry| entry.state == MemberState::Leaving);
-    if members.len() < CLOCKS_MIN + leaving.count() {
+    if world.cluster.oracle.members().len() < CLOCKS_MIN + leaving.count() {
         return world.cluster.nodes[n].repair_clock();
     }
     // A leaving node may be removed meanwhile, and then has no peers to ask.
