@@ -265,6 +265,7 @@ fn command_of_a_worker_outwaits_an_abandoned_pop_in_doubt() {
         ("jobs", "EVAL \"return redis.call('RPUSH', KEYS[1], 'c')\" 1 jobs\n"),
         ("jobs", "MULTI\nRPUSH jobs c\nEXEC\n"),
         ("rq:queue:mail", "LMOVE rq:queue:mail rq:queue:mail:intermediate LEFT RIGHT\n"),
+        ("rq:queue:mail", "LPOP rq:queue:mail\n"),
         ("events", "XREADGROUP GROUP group worker STREAMS events >\n"),
         ("events", "XREADGROUP GROUP group worker BLOCK 2000 STREAMS events >\n"),
     ] {
