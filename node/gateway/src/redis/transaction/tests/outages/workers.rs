@@ -224,11 +224,14 @@ fn read_of_a_damaged_key_fails_at_the_usual_time() {
             assert!(is_error(&worker.run(line).await, "NOREPLICAS"), "{line}");
             assert!(sent.elapsed() < Duration::from_secs(5), "{line}");
         }
+        // Soon after a pop, a block waits like any write that may record the job.
+        sleep(Duration::from_secs(160)).await;
         worker.run("MULTI").await;
         worker.run("GET damaged").await;
         let sent = Instant::now();
-        assert!(is_error(&worker.run("EXEC").await, "NOREPLICAS"));
-        assert!(sent.elapsed() < Duration::from_secs(5));
+        let reply = worker.run("EXEC").await;
+        assert!(is_error(&reply, "NOREPLICAS"), "{reply:?}");
+        assert!(sent.elapsed() < Duration::from_secs(5), "{reply:?} after {:?}", sent.elapsed());
     });
 }
 
