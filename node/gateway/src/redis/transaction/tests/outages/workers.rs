@@ -269,6 +269,7 @@ fn command_of_a_worker_outwaits_an_abandoned_pop_in_doubt() {
         ("jobs", "MULTI\nRPUSH jobs c\nEXEC\n"),
         ("rq:queue:mail", "LMOVE rq:queue:mail rq:queue:mail:intermediate LEFT RIGHT\n"),
         ("rq:queue:mail", "LPOP rq:queue:mail\n"),
+        ("rq:queue:mail", "LMPOP 1 rq:queue:mail LEFT\n"),
         ("events", "XREADGROUP GROUP group worker STREAMS events >\n"),
         ("events", "XREADGROUP GROUP group worker BLOCK 2000 STREAMS events >\n"),
     ] {
