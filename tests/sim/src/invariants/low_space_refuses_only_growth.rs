@@ -27,11 +27,6 @@ pub(crate) fn check_success(
     }
 }
 
-/// Whether a request has failed for lack of space, without effect.
-pub(crate) fn is_refusal(result: &Result<Vec<Reply>, OpError>) -> bool {
-    matches!(result, Err(OpError { maybe_applied: false, cause: Cause::Denied(Failure::DiskFull), .. }))
-}
-
 /// Checks the pushes that begin once only `with_room` replicas have space, which are no majority. Each of
 /// those may apply one push as a proposer, before the votes on it reveal the shortage.
 pub(crate) fn check_refusals(
@@ -42,7 +37,7 @@ pub(crate) fn check_refusals(
     for result in results {
         match result {
             Ok(_) => applied += 1,
-            Err(_) if is_refusal(result) => {}
+            Err(OpError { maybe_applied: false, cause: Cause::Denied(Failure::DiskFull), .. }) => {}
             Err(error) => return Err(format!("a push ended with {error:?} while no majority had space")),
         }
     }

@@ -108,12 +108,7 @@ fn check_low_space(world: &mut World, rng: &mut SimRng) {
 
     // These replicas miss the next pushes, so a later pop makes them grow.
     set_space(world, &replicas[..minority], low_space);
-    // An outdated report from the fault phase may refuse one push, if its replica votes last in that round.
-    let first = run(world, push(rng));
-    if !low_space_refuses_only_growth::is_refusal(&first) {
-        let checked = low_space_refuses_only_growth::check_success("a push", minority, &first);
-        world.cluster.recorder.verify(Invariant::LowSpaceRefusesOnlyGrowth, checked);
-    }
+    succeed(world, "a push", minority, push(rng));
     succeed(world, "a large push", minority, QueueIntent::push(BUSY_QUEUE, &[LARGE_BYTES], rng));
     succeed(world, "a pop", minority, QueueIntent::pop(BUSY_QUEUE, 1));
     succeed(world, "a push", minority, push(rng));
