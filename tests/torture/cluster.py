@@ -85,8 +85,6 @@ class Cluster:
         self.issuer: processes.Process | None = None
         self.launched: list[Machine] = []
         self.events: list[Event] = []
-        # For each node that has started with a wrong clock, the latest Unix time that it may have used.
-        self.wrong_times: list[float] = []
         self.closing = threading.Event()
         self.balancer = threading.Thread(target=self.check_health, daemon=True)
         self.balancer.start()

@@ -2,7 +2,6 @@
 
 import shutil
 import tempfile
-import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import NamedTuple
@@ -10,7 +9,6 @@ from typing import NamedTuple
 import certificates
 import damage
 from cluster import TICK_S, Task
-from exemptions import CLOCK_RECOVERY_S
 from history import Event, Failure, now, say
 from machine import Machine, fail_power, metric_in
 from network import Host, Impairment, checked_move
@@ -185,13 +183,9 @@ def shift_clock(scene: Scene, host: Host) -> Task:
     error_s = scene.chance.choice(CLOCK_ERRORS_S) * scene.chance.choice([-1, 1])
     seconds = scene.duration()
     with scene.event(f"{host.name} by {error_s:+} s for {seconds} s"):
-        node_starts = host.node_starts
         host.shift_clock(error_s)
         yield seconds
         host.shift_clock(0)
-        # A node that starts with a wrong clock uses it until a majority has answered.
-        if host.node_starts > node_starts:
-            scene.cluster.wrong_times.append(time.time() + error_s + CLOCK_RECOVERY_S)
 
 
 def wrong_clock(scene: Scene) -> Task:

@@ -7,7 +7,7 @@ import time
 from calls import Refused, Request, Unknown
 from clients import Clients, perform
 from cluster import Cluster
-from history import LOCAL, Failure, Key, now, say
+from history import LOCAL, Failure, Key, now
 from machine import QUIC_PORT, Machine, metric_in
 from redis_client import RedisClient
 
@@ -106,18 +106,14 @@ def uncollected(cluster: Cluster) -> str | None:
     """No tombstone remains. The intents and commit records of transactions count as tombstones too.
 
     Only a tombstone that records the dropped reply of a dead gateway may stay. It is due weeks later.
-    So may one that a node has dated in the future, because it has started with a wrong clock.
     """
     for machine in cluster.machines:
         metrics = machine.page("/metrics")
         count = metric_in(metrics, "anser_tombstones")
         lines = [line for line in metrics.text.splitlines() if line.startswith(OLDEST_TOMBSTONE)]
         oldest = min(filter(None, (float(line.split()[-1]) for line in lines)), default=0)
-        is_misdated = time.time() < oldest <= max(cluster.wrong_times, default=0)
-        due = f"the first is due in {oldest - time.time():.0f} s"
-        if count and is_misdated:
-            say(f"{machine.name} keeps {count:.0f} tombstones after a start with a fast clock; {due}")
-        elif count and oldest < time.time() + DROPPED_REPLY_DUE_S_MIN:
+        if count and oldest < time.time() + DROPPED_REPLY_DUE_S_MIN:
+            due = f"the first is due in {oldest - time.time():.0f} s"
             return f"{machine.name} still has {count:.0f} tombstones, intents or commit records; {due}"
     return None
 

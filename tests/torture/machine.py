@@ -143,7 +143,6 @@ class Machine:
     def start(self) -> None:
         self.restore_file()
         self.note("the node starts")
-        self.host.node_starts += 1
         with self.host.entered():
             self.process = processes.start(self.command(), self.log, self.host.environment | self.settings)
         self.has_served = False

@@ -71,7 +71,6 @@ class Host:
         self.zone = zone
         # The times at which its node, if it has one, could not serve the clients on this host.
         self.downtimes: list[Event] = []
-        self.node_starts = 0
         self.controls = directory / f"{name}.controls"
         self.controls.write_bytes(bytes(8 * len(CONTROLS)))
         self.environment = {
