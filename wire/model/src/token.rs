@@ -33,6 +33,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use smallvec::SmallVec;
 
 /// Maximum length of a token's text, in bytes. It allows thousands of dot authors, where tens are already
 /// unusual.
@@ -43,6 +44,9 @@ const VERSION_WITH_CLOCKS: u8 = 2;
 const VERSION_READ_ONLY: u8 = 4;
 const MAC_BYTES: usize = 16;
 const HASH_BYTES: usize = 8;
+/// Most tokens have fewer request IDs and a shorter MAC input, and need no allocation for them.
+const INLINE_HASHES: usize = 16;
+const INLINE_INPUT_BYTES: usize = 512;
 
 /// The versions of a key that a client has seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,15 +92,10 @@ impl Token {
 
     /// The token for the versions of `state`: its whole context, and all its live and superseded request IDs.
     pub fn of(state: &KeyState) -> Token {
-        let live = state.live().iter().map(|(rid, _)| rid.hash64());
-        let superseded = state.superseded().iter().map(|(hash, _)| *hash);
-        let mut rids: Vec<u64> = live.chain(superseded).collect();
-        rids.sort_unstable();
-        rids.dedup();
         Token {
             context: state.context().clone(),
-            rids,
-            clocks: Some(TokenClocks { newest: state.newest(), watermark: state.swept() }),
+            rids: request_ids(state).into_vec(),
+            clocks: Some(clocks(state)),
             is_read_only: false,
         }
     }
@@ -144,21 +143,21 @@ impl Token {
             let newest = self.clocks.unwrap_or_default().newest.0.to_le_bytes();
             return seal([&[VERSION_READ_ONLY][..], &newest].concat(), mac_key, keyspace, key);
         }
-        let mut bytes = Vec::with_capacity(
-            1 + 3 + 34 * self.context.len() + 3 + HASH_BYTES * self.rids.len() + 18 + MAC_BYTES,
-        );
-        let version = if self.clocks.is_some() { VERSION_WITH_CLOCKS } else { VERSION };
-        bytes.push(version);
-        self.context.encode_into(&mut bytes);
-        put_length(&mut bytes, self.rids.len());
-        for hash in &self.rids {
-            bytes.extend_from_slice(&hash.to_le_bytes());
+        seal(encode(&self.context, &self.rids, self.clocks), mac_key, keyspace, key)
+    }
+
+    /// Seals [`Token::of_read`]. It copies nothing from the state of a plain value.
+    pub fn seal_read(
+        state: &KeyState,
+        now_ms: u64,
+        mac_key: &[u8; 32],
+        keyspace: KeyspaceId,
+        key: &Key,
+    ) -> String {
+        if state.has_cells() {
+            return Token::of_read(state, now_ms).seal(mac_key, keyspace, key);
         }
-        if let Some(TokenClocks { newest, watermark }) = self.clocks {
-            bytes.extend_from_slice(&newest.0.to_le_bytes());
-            put_varint(&mut bytes, newest.0.saturating_sub(watermark.0));
-        }
-        seal(bytes, mac_key, keyspace, key)
+        seal(encode(state.context(), &request_ids(state), Some(clocks(state))), mac_key, keyspace, key)
     }
 
     /// Verifies and decodes a token that was sealed with any of `mac_keys`.
@@ -194,6 +193,38 @@ impl Token {
     pub fn into_supersedes(self) -> Supersedes {
         Supersedes::Token { context: self.context, rids: self.rids, clocks: self.clocks.unwrap_or_default() }
     }
+}
+
+/// The hashes of a state's live and superseded request IDs, in order.
+fn request_ids(state: &KeyState) -> SmallVec<[u64; INLINE_HASHES]> {
+    let mut rids: SmallVec<_> = state.superseded().iter().map(|(hash, _)| *hash).collect();
+    for hash in state.live().iter().map(|(rid, _)| rid.hash64()) {
+        if let Err(position) = rids.binary_search(&hash) {
+            rids.insert(position, hash);
+        }
+    }
+    rids
+}
+
+fn clocks(state: &KeyState) -> TokenClocks {
+    TokenClocks { newest: state.newest(), watermark: state.swept() }
+}
+
+/// The version and the content of a token that is not read-only, with room for its MAC.
+fn encode(context: &Context, rids: &[u64], clocks: Option<TokenClocks>) -> Vec<u8> {
+    let mut bytes =
+        Vec::with_capacity(1 + 3 + 34 * context.len() + 3 + HASH_BYTES * rids.len() + 18 + MAC_BYTES);
+    bytes.push(if clocks.is_some() { VERSION_WITH_CLOCKS } else { VERSION });
+    context.encode_into(&mut bytes);
+    put_length(&mut bytes, rids.len());
+    for hash in rids {
+        bytes.extend_from_slice(&hash.to_le_bytes());
+    }
+    if let Some(TokenClocks { newest, watermark }) = clocks {
+        bytes.extend_from_slice(&newest.0.to_le_bytes());
+        put_varint(&mut bytes, newest.0.saturating_sub(watermark.0));
+    }
+    bytes
 }
 
 /// Appends the MAC to a token's version and content, and encodes the result as text.
@@ -259,15 +290,15 @@ fn mac(mac_key: &[u8; 32], version: u8, keyspace: KeyspaceId, key: &Key, content
     let key = key.as_bytes();
     // A key has at most 16 KiB, so its length fits.
     let key_length = u32::try_from(key.len()).unwrap_or(u32::MAX);
-    let mut hasher = blake3::Hasher::new_keyed(mac_key);
-    hasher.update(&[version]);
-    hasher.update(&keyspace.0.to_le_bytes());
-    hasher.update(&key_length.to_le_bytes());
-    hasher.update(key);
-    hasher.update(content);
-    let mut mac = [0; MAC_BYTES];
-    hasher.finalize_xof().fill(&mut mac);
-    mac
+    // One call is cheaper than a hasher's updates.
+    let mut input = SmallVec::<[u8; INLINE_INPUT_BYTES]>::new();
+    input.push(version);
+    input.extend_from_slice(&keyspace.0.to_le_bytes());
+    input.extend_from_slice(&key_length.to_le_bytes());
+    input.extend_from_slice(key);
+    input.extend_from_slice(content);
+    let hash = blake3::keyed_hash(mac_key, &input);
+    *hash.as_bytes().first_chunk().unwrap_or_else(|| unreachable!("a hash is longer than a MAC"))
 }
 
 /// Compares in constant time.
@@ -316,6 +347,16 @@ mod tests {
         let mut both = [1, 2].map(|seq| RequestId { writer: 9, seq }.hash64());
         both.sort_unstable();
         assert_eq!(token().rids, both);
+    }
+
+    #[test]
+    fn read_token_is_the_same_without_a_copy() {
+        for state in [0, 2, SUPERSEDED_MAX as u64 + 1].map(state) {
+            let copied = Token::of_read(&state, 1);
+            assert!(copied.rids.is_sorted());
+            let text = Token::seal_read(&state, 1, &SECRET, KEYSPACE, &key("k"));
+            assert_eq!(Token::open(&text, &[SECRET], KEYSPACE, &key("k")), Ok(copied));
+        }
     }
 
     #[test]

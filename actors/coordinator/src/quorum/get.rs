@@ -34,8 +34,7 @@ impl ReplyForm for Versions {
             cx.out.count(Count::Siblings(count_u32(versions.len())));
         }
         // Sealed, since a forged context could supersede versions that nobody has seen.
-        let token = Token::of_read(state, cx.now.wall_ms);
-        let context = token.seal(mac_key, read.keyspace(), read.key());
+        let context = Token::seal_read(state, cx.now.wall_ms, mac_key, read.keyspace(), read.key());
         Progress::Done(Outcome::Get(GetReply { versions, context, receipt }))
     }
 }
