@@ -30,6 +30,8 @@ pub const RECENT_MAX: usize = 128;
 pub const RECENT_BYTES_MAX: usize = 64 << 10;
 /// A shorter list is not worth packing.
 const PACKED_BYTES_MIN: usize = 128;
+/// The room that an eviction leaves for the small result that usually follows it.
+const SPARE_BYTES: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RecentRequests {
@@ -102,8 +104,12 @@ impl RecentRequests {
 
     /// Evicts the earliest results until the list respects its limits.
     pub(super) fn evict_excess(&mut self) {
-        let mut count = self.len();
         let mut bytes = self.records.len();
+        // Most lists are too short to need counting.
+        if bytes <= RECENT_MAX * record::ENCODED_BYTES_MIN {
+            return;
+        }
+        let mut count = self.len();
         if count <= RECENT_MAX && bytes <= RECENT_BYTES_MAX {
             return;
         }
@@ -116,8 +122,11 @@ impl RecentRequests {
     }
 
     fn evict(&mut self, mut is_evicted: impl FnMut(&Record<'_>, &[u8]) -> bool) {
+        if self.records.is_empty() {
+            return;
+        }
         let before = core::mem::take(&mut self.records);
-        self.records.reserve(before.len());
+        self.records.reserve(before.len() + SPARE_BYTES);
         for (record, encoded) in records(&before) {
             if is_evicted(&record, encoded) {
                 self.raise_horizons(record.issued, record.was_retry);

@@ -20,6 +20,8 @@ use crate::encoding::{ByteReader, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use alloc::vec::Vec;
 
+/// The plain form is usually at most this many times as large.
+const USUAL_EXPANSION: usize = 6;
 const SLOTS: usize = 15;
 /// The bits of a tag that name a slot.
 const SLOT_BITS: u8 = 0x0f;
@@ -64,7 +66,7 @@ pub(super) fn newest(packed: &[u8]) -> Option<Hlc> {
 pub(super) fn unpack(packed: &[u8], bytes_max: usize) -> Option<Vec<u8>> {
     let mut reader = ByteReader::new(packed);
     let mut history = History { issued_ms: Hlc(reader.u64()?).ms(), ..History::default() };
-    let mut plain = Vec::new();
+    let mut plain = Vec::with_capacity(packed.len().saturating_mul(USUAL_EXPANSION).min(bytes_max));
     while !reader.rest().is_empty() {
         history.read(&mut reader)?.encode_into(&mut plain);
         if plain.len() > bytes_max {

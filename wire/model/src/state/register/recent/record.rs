@@ -8,6 +8,8 @@ use crate::encoding::{ByteReader, put_length_prefixed};
 use crate::hlc::Hlc;
 use alloc::vec::Vec;
 
+pub(super) const ENCODED_BYTES_MIN: usize = 8 + 8 + 1 + 1;
+
 pub(in crate::state::register) struct Record<'a> {
     pub hash: u64,
     pub issued: Hlc,
