@@ -27,6 +27,7 @@ const PAUSE_MS_FIRST: u64 = 25;
 const PAUSE_MS_MAX: u64 = 250;
 
 /// The keys from which a command takes an element, and how it waits for one.
+#[derive(Clone, Copy)]
 struct Sources<'a> {
     keys: &'a [Key],
     /// See [`Pop::probe`].
@@ -145,7 +146,16 @@ async fn take(
                 }
                 Ok(taken)
             };
-            note_outage(session, take_within(session, sources, limit, arrival, attempt)).await
+            let wait = async |due| take_within(session, sources, limit, due, &attempt).await;
+            let taking = async {
+                let result = wait(arrival).await;
+                if result.is_ok() || sources.blocking != Blocking::Forever {
+                    return result;
+                }
+                // A worker of Taskiq blocks without a limit, and ends if its connection closes.
+                Box::pin(session.repeat_for_worker(result, async |_| wait(Instant::now()).await)).await
+            };
+            note_outage(session, taking).await
         }
         None => take_now(session, sources.keys, arrival, attempt).await,
     }

@@ -5,6 +5,7 @@
 
 use super::Session;
 use super::dramatiq::enqueued_keys;
+use super::removals::Sequel;
 use crate::store::{
     Abandonment, GiveWaySignal, KeyClaim, Persistence, StoreError, WriteKind, WriteSet, WriteTarget,
 };
@@ -236,6 +237,7 @@ impl Session {
     /// of a write in doubt is asked for while that holds.
     pub(crate) async fn execute_in_order(
         &self,
+        sequel: Sequel,
         key: Key,
         commands: Vec<Command>,
         mut start_by: Instant,
@@ -251,7 +253,7 @@ impl Session {
             Some(is_awaited) if !hands_over_data(&commands) => Persistence::patient(start_by, is_awaited),
             _ => Persistence::after(start_by),
         };
-        self.execute_persistently(key, commands, start_by, persistence).await
+        self.execute_sequel(sequel, key, commands, start_by, persistence).await
     }
 
     /// The writes of a script to keys that the running barrier has neither declared nor claimed.

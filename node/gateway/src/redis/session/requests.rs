@@ -65,14 +65,27 @@ impl Session {
     }
 
     /// Like [`Session::execute`], with other limits on the repetitions of a write in doubt.
-    pub(crate) async fn execute_persistently(
+    pub(crate) fn execute_persistently(
         &self,
         key: Key,
         commands: Vec<Command>,
         start_by: Instant,
         persistence: Persistence<'_>,
+    ) -> impl Future<Output = RequestResult> {
+        self.execute_sequel(Sequel::Nothing, key, commands, start_by, persistence)
+    }
+
+    /// Like [`Session::execute_persistently`], for a write that was classified at its arrival. Its waits may
+    /// have postponed `start_by` so far that it no longer seems to follow its removal.
+    pub(super) async fn execute_sequel(
+        &self,
+        sequel: Sequel,
+        key: Key,
+        commands: Vec<Command>,
+        start_by: Instant,
+        persistence: Persistence<'_>,
     ) -> RequestResult {
-        let request = self.allow(&key, &commands, start_by, Instant::now())?;
+        let request = self.allow(sequel, &key, &commands, start_by, Instant::now())?;
         self.count_write(&request);
         let _timer = self.watch_huey_request(&key);
         let AllowedRequest { caller, keyspace, .. } = &request;
@@ -104,7 +117,7 @@ impl Session {
         time: &BatchTime,
         slot: ReplySlot,
     ) -> Option<SentRequest> {
-        let request = self.allow(key, commands, start_by, time.instant).ok()?;
+        let request = self.allow(Sequel::Nothing, key, commands, start_by, time.instant).ok()?;
         // A move or a kept reply needs its extension from the first attempt on.
         let needs_extension = request.is_move || request.is_worker_write;
         if needs_extension || (request.is_write && self.store().may_have_abandoned_writes()) {
@@ -191,6 +204,7 @@ impl Session {
 
     fn allow(
         &self,
+        earlier_sequel: Sequel,
         key: &Key,
         commands: &[Command],
         start_by: Instant,
@@ -217,8 +231,10 @@ impl Session {
         if takes_task {
             self.check_huey_pop(keyspace.id, key)?;
         }
-        let sequel =
-            if is_linearizable_write { self.sequel_of(key, commands, start_by) } else { Sequel::Nothing };
+        let sequel = match is_linearizable_write.then(|| self.sequel_of(key, commands, start_by)) {
+            None | Some(Sequel::Nothing) => earlier_sequel,
+            Some(sequel) => sequel,
+        };
         let is_move = sequel.is_move() || (is_linearizable_write && self.supports_worker(key, commands));
         let deletes_revocation =
             is_linearizable_write && matches!(commands, [command] if deletes_huey_revocation(key, command));

@@ -31,6 +31,15 @@ pub(super) struct CommandGroup {
 }
 
 impl CommandGroup {
+    fn attempt(
+        &self,
+        session: &Session,
+        sequel: Sequel,
+        start_by: Instant,
+    ) -> impl Future<Output = Result<Vec<Reply>, StoreError>> {
+        session.execute_in_order(sequel, self.key.clone(), self.commands.clone(), start_by, None)
+    }
+
     /// Ends the request with `result`, unless it outwaits the stall, long lock or outage behind its error.
     async fn finish(
         self,
@@ -40,16 +49,15 @@ impl CommandGroup {
     ) -> Finished {
         if let Err(error) = &result {
             session.note_huey_failure(&self.key, error);
-            let attempt = async |start_by| {
-                session.execute_in_order(self.key.clone(), self.commands.clone(), start_by, None).await
-            };
             if sequel == Sequel::Nothing
                 && result.as_ref().is_err_and(StoreError::is_refused_addition)
                 && Box::pin(session.adopt_held_task(&self.key, &self.commands)).await
             {
                 sequel = Sequel::ReturnedJob;
-                result = Box::pin(attempt(session.waits.start_by(Instant::now()))).await;
+                result =
+                    Box::pin(self.attempt(session, sequel, session.waits.start_by(Instant::now()))).await;
             }
+            let attempt = async |start_by| self.attempt(session, sequel, start_by).await;
             // A request that has not started has met no lock, and an overloaded node needs no further peeks.
             let has_started = result.as_ref().err() != Some(&StoreError::WaitedTooLong);
             let suspects = if has_started { slice::from_ref(&self.key) } else { &[] };
@@ -126,8 +134,7 @@ impl Pipeline {
         self.tasks.push(async move {
             let sequel = session.sequel_of(&group.key, &group.commands, start_by);
             let _job_write = (sequel != Sequel::Nothing).then(|| session.begin_job_write());
-            let result =
-                session.execute_in_order(group.key.clone(), group.commands.clone(), start_by, None).await;
+            let result = group.attempt(&session, sequel, start_by).await;
             group.finish(&session, sequel, result).await
         });
     }
@@ -178,9 +185,9 @@ impl Pipeline {
         let session = self.session.clone();
         self.tasks.push(async move {
             let is_awaited = || part.write.is_awaited(&session);
-            let commands = group.commands.clone();
+            let (key, commands) = (group.key.clone(), group.commands.clone());
             let result =
-                session.execute_in_order(group.key.clone(), commands, start_by, Some(&is_awaited)).await;
+                session.execute_in_order(Sequel::Nothing, key, commands, start_by, Some(&is_awaited)).await;
             part.finish(&session, group, result).await
         });
     }

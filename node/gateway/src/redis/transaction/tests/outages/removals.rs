@@ -293,6 +293,25 @@ fn only_a_due_job_of_sidekiq_outlasts_its_client() {
 }
 
 #[test]
+fn due_job_stays_protected_after_a_long_wait_behind_an_abandoned_push() {
+    run(async |poller, producer, outage| {
+        poller.run("ZADD schedule 1 due").await;
+        producer.fake.are_replicas_up.set(true);
+        producer.fake.round_time.set(Duration::from_secs(7));
+        send(producer, "LPUSH queue:a earlier\r\n").await;
+        sleep(Duration::from_secs(3)).await;
+        producer.stream.shutdown().await.unwrap();
+        producer.fake.round_time.set(Duration::ZERO);
+        poller.exec(["ZREM schedule due", "ZREM retry due"].map(request)).await;
+        outage.begin(Onset::LostRequest, 40);
+        send(poller, &with_sidekiq_job("LPUSH queue:a")).await;
+        sleep(Duration::from_secs(15)).await;
+        poller.stream.shutdown().await.unwrap();
+        assert_eq!(remaining_output(poller).await, ":2\r\n");
+    });
+}
+
+#[test]
 fn job_that_outlasts_its_client_holds_only_its_own_key_and_no_damaged_one() {
     for (failure, is_held) in
         [(Failure::Unavailable { needed: 2, alive: 1 }, true), (Objection::DamagedKey.into(), false)]

@@ -369,12 +369,25 @@ fn host_is_remembered_for_a_while_after_an_outage_has_closed_its_blocked_connect
         run(async |popper, child, outage| {
             start_worker(popper, child).await;
             outage.begin(Onset::Refusal, pause_s + 15);
-            send(popper, "BRPOP jobs 0\r\n").await;
+            send(popper, "BRPOP jobs 60\r\n").await;
             assert_eq!(remaining_output(popper).await, "");
             sleep(Duration::from_secs(pause_s)).await;
             assert_eq!(child.run("LLEN jobs").await == Frame::Integer(1), waits, "{pause_s}");
         });
     }
+}
+
+#[test]
+fn pop_of_a_worker_without_a_time_limit_outwaits_an_outage() {
+    run(async |worker, other, outage| {
+        worker.run(HANDSHAKE).await;
+        send(worker, "BRPOP taskiq 0\r\n").await;
+        sleep(Duration::from_secs(1)).await;
+        outage.begin(Onset::Refusal, 400);
+        sleep(Duration::from_secs(500)).await;
+        other.run("LPUSH taskiq job").await;
+        assert_eq!(worker.read().await, Frame::Array(vec![Frame::bulk("taskiq"), Frame::bulk("job")]));
+    });
 }
 
 #[test]
@@ -402,7 +415,7 @@ fn host_is_remembered_for_as_long_as_its_commands_fail() {
     run(async |popper, child, outage| {
         start_worker(popper, child).await;
         outage.begin(Onset::Refusal, 220);
-        send(popper, "BRPOP jobs 0\r\n").await;
+        send(popper, "BRPOP jobs 60\r\n").await;
         assert_eq!(remaining_output(popper).await, "");
         sleep(Duration::from_secs(100)).await;
         assert_eq!(child.run("LLEN jobs").await, Frame::Integer(1));
