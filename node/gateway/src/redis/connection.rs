@@ -355,7 +355,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RedisConnection<S> {
                 due.frame = neighbours.protect(due.frame);
             }
             if let Frame::Error(error) = &due.frame {
-                self.session.store().metrics().error(error.code());
+                // Workers close their connections during a pop whenever they stop. That is no failure.
+                if !(error.code() == b"UNKNOWN" && self.session.removals.is_undone.take()) {
+                    self.session.store().metrics().error(error.code());
+                }
                 self.session.report_refusal(error);
                 self.session.note_error(error);
             }

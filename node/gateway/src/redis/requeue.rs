@@ -131,10 +131,14 @@ pub(super) async fn requeue_unless_awaited(
 
 /// Requeues the removed elements, and returns the error for their removal.
 async fn undo(session: &Session, key: &Key, pushes: Vec<Command>) -> StoreError {
+    let mut is_undone = true;
     for push in pushes {
         // Boxed, so that it does not enlarge the future of every pop.
-        report(session, Box::pin(requeue(session, key, push)).await);
+        let result = Box::pin(requeue(session, key, push)).await;
+        is_undone &= result.is_ok();
+        report(session, result);
     }
+    session.removals.is_undone.set(is_undone);
     StoreError::Unknown("its connection ended first".to_owned())
 }
 

@@ -37,6 +37,8 @@ pub(crate) struct SessionRemovals {
     pub(crate) waiting_writes: Cell<usize>,
     /// Whether one of those has [outlasted its client](Session::outlasts_client).
     pub(crate) has_outlasted_client: Cell<bool>,
+    /// Whether its client has given up a removal, which is [undone](crate::redis::requeue).
+    pub(crate) is_undone: Cell<bool>,
     /// Whether its running call [continues as if its client waited](Session::ignores_departure).
     pub(super) is_departure_ignored: Cell<bool>,
     /// Whether it has asked for tasks, as only [Huey's consumers](super::held_tasks) do.

@@ -4,6 +4,7 @@
 use super::super::threads::{Fault, run_with_faults};
 use super::*;
 use crate::auth::Caller;
+use crate::redis::connection::LOGIN_TIMEOUT;
 use anser_model::types::operation::ListCommand;
 use anser_proto::consensus::register::ExecuteRequest;
 
@@ -39,22 +40,56 @@ fn job_of_a_worker_that_gives_up_in_an_outage_returns_to_its_place() {
 }
 
 #[test]
+fn pop_that_its_worker_gives_up_counts_as_no_error() {
+    run(async |worker, other, outage| {
+        outage.begin(Onset::LostReply, 40);
+        give_up(worker, "BLPOP jobs 1", 5).await;
+        assert!(remaining_output(worker).await.starts_with("-UNKNOWN"));
+        let service = outage.service.upgrade().unwrap();
+        let errors = || service.store.metrics().total(|totals| &totals.errors);
+        assert_eq!(errors(), 0);
+        other.run("INCR jobs").await;
+        assert_eq!(errors(), 1);
+    });
+}
+
+/// Opens a further connection to the gateway of `other`.
+fn connect_as<'a>(caller: Caller, other: &Client<'a>, outage: &Outage) -> Client<'a> {
+    let service = outage.service.upgrade().unwrap();
+    let client = service.clients.add(service.store.config().reported_address());
+    let (near, far) = tokio::io::duplex(1 << 20);
+    let watch = service.store.sockets().watch_nothing();
+    let connection = RedisConnection::new(Session::new(service, client, Some(caller)), far, watch);
+    tokio::task::spawn_local(connection.run());
+    Client { stream: BufReader::new(near), fake: other.fake }
+}
+
+#[test]
 fn job_returns_although_the_password_of_its_worker_is_removed_in_the_outage() {
     run(async |_, other, outage| {
         let (caller, remove_password) = Caller::with_password().await;
-        let service = outage.service.upgrade().unwrap();
-        let client = service.clients.add(service.store.config().reported_address());
-        let (near, far) = tokio::io::duplex(1 << 20);
-        let watch = service.store.sockets().watch_nothing();
-        let connection = RedisConnection::new(Session::new(service, client, Some(caller)), far, watch);
-        tokio::task::spawn_local(connection.run());
-        let mut worker = Client { stream: BufReader::new(near), fake: other.fake };
+        let mut worker = connect_as(caller, other, outage);
         outage.begin(Onset::LostReply, 100);
         give_up(&mut worker, "BLPOP jobs 1", 5).await;
         remove_password().await;
         remaining_output(&mut worker).await;
         sleep(Duration::from_secs(100)).await;
         assert_eq!(other.run("LRANGE jobs 0 -1").await, items(&["a", "b"]));
+    });
+}
+
+#[test]
+fn command_that_takes_no_job_does_not_outlast_the_removal_of_its_password() {
+    let config = Config { request_timeout: 6 * LOGIN_TIMEOUT, ..fake::config() };
+    run_with(config, async |_, other, outage| {
+        let (caller, remove_password) = Caller::with_password().await;
+        let mut reader = connect_as(caller, other, outage);
+        reader.fake.delay.set(5 * LOGIN_TIMEOUT);
+        send(&mut reader, "LLEN jobs\n").await;
+        sleep(Duration::from_secs(1)).await;
+        remove_password().await;
+        reader.stream.shutdown().await.unwrap();
+        assert_eq!(remaining_output(&mut reader).await, "");
     });
 }
 
