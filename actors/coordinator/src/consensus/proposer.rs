@@ -18,6 +18,7 @@ mod large_proposals;
 mod setbacks;
 mod superseding;
 mod verdicts;
+mod votes;
 
 use super::answer::Answer;
 use super::call::RegisterCall;
@@ -28,7 +29,6 @@ use super::target::Target;
 use super::transactions::cleanup::Cleanups;
 use super::transactions::commits::RecentCommits;
 use super::transactions::parking::Parking;
-use crate::config::{LAG_ROUNDS, LAG_US_MIN};
 use crate::quorum::failure::Setback;
 use crate::quorum::operation::Cx;
 use crate::quorum::timers::OpNumber;
@@ -54,8 +54,6 @@ use large_proposals::Notices;
 const BATCH_MAX: usize = 64;
 /// After this attempt, the proposer continues under a new operation number.
 const ATTEMPT_LAST: Attempt = Attempt(200);
-/// A round that a rival's proposal has overtaken counts with at most this duration.
-const OVERTAKEN_US_MAX: u64 = 1_000_000;
 
 #[derive(Debug)]
 enum Stage {
@@ -272,6 +270,8 @@ impl Proposer {
             self.restart(cx);
         } else if let Stage::Preparing(round) | Stage::Accepting(round, _) = &mut self.stage {
             round.send_due(&self.target, self.header, cx);
+            // It may have been waiting only for reports of space.
+            self.end_round_if_won(cx);
         }
     }
 
@@ -442,58 +442,5 @@ impl Proposer {
         round.refusers = refusers;
         round.send_due(&self.target, self.header, cx);
         round
-    }
-
-    fn on_vote(&mut self, node: NodeId, promised: Ballot, state: Option<Bytes>, cx: &mut Cx<'_>) {
-        let (Stage::Preparing(round) | Stage::Accepting(round, _)) = &mut self.stage else { return };
-        let has_rival_proposal = state.is_some();
-        let Ok(state) = state.as_ref().map(KeyState::decode_shared).transpose() else { return };
-        let state = state.map(KeyState::into_register).unwrap_or_default();
-        let elapsed_us = cx.now.tick.since_us(round.began);
-        if round.add(node, promised, &state) {
-            // The round now waits only for the local disk. The peers have shown how long a sync should take.
-            if !self.is_durable && round.has_remote_majority(&self.target) {
-                let lag_us = elapsed_us.saturating_mul(LAG_ROUNDS).max(LAG_US_MIN);
-                self.lags_at = self.lags_at.min(round.began.plus_us(lag_us));
-            }
-            return;
-        }
-        // The replica has promised a rival. The next `Propose` merges that promise, so that the local replica
-        // chooses a higher ballot.
-        let (learned, _) = self.learned.get_or_insert_with(|| (Register::default(), round.gc_generation));
-        learned.merge(&state);
-        learned.merge(&Register::promise(promised));
-        // Only the first rejection starts the backoff, or each further one would postpone the restart.
-        if self.restart_at == NEVER {
-            // A rival whose proposal has arrived needs no time for a transfer like this round's.
-            self.round_us = if has_rival_proposal { elapsed_us.min(OVERTAKEN_US_MAX) } else { elapsed_us };
-            self.restart_at = self.on_rejected(cx);
-        }
-    }
-
-    /// Continues once a quorum that includes the local replica has voted durably.
-    fn end_round_if_won(&mut self, cx: &mut Cx<'_>) {
-        let (Stage::Preparing(round) | Stage::Accepting(round, _)) = &mut self.stage else { return };
-        if !self.is_durable || !round.has_quorum(&self.target, cx.view) {
-            return;
-        }
-        let ballot = round.ballot;
-        let gc_generation = round.gc_generation;
-        let learned = core::mem::take(&mut round.learned);
-        let refusers = core::mem::take(&mut round.refusers);
-        self.round_us = cx.now.tick.since_us(round.began);
-        if let Stage::Accepting(_, verdicts) = &mut self.stage {
-            // A quorum has accepted, so a minority's rejection no longer calls for a restart.
-            self.stage = Stage::Confirming(core::mem::take(verdicts));
-            self.learned = None;
-            self.restart_at = NEVER;
-            self.ask_local(gc_generation, RegisterAction::Confirm { owner: ballot.owner }, cx);
-        } else {
-            // A quorum has promised. Its highest proposal may be decided, so the batch must build on it
-            // (I-32).
-            self.learned = Some((learned, gc_generation));
-            let basis = Basis { refusers, ..self.basis(Some(ballot), true, cx) };
-            self.propose_on(basis, cx);
-        }
     }
 }

@@ -24,7 +24,8 @@ use smallvec::SmallVec;
 pub(super) const RESEND_US_MIN: u64 = 200_000;
 /// The longest such wait.
 const RESEND_US_MAX: u64 = 2_000_000;
-/// After this many copies, a silent replica no longer counts as a way to avoid the last resort.
+/// After this many copies, a silent replica no longer counts as a way to avoid the last resort, and its
+/// report of space is no longer awaited.
 const PATIENT_SENDS: u8 = 2;
 /// A larger proposal that has surprised full disks is superseded without asking for their reserves. A second
 /// transfer could outlast its calls, and leave them in doubt.
@@ -227,6 +228,16 @@ impl Round {
     pub fn has_quorum(&self, target: &Target, view: &View) -> bool {
         target.is_quorum(view, |node| self.voters.contains(node))
             && (!self.excludes_proposer() || self.has_remote_majority(target))
+    }
+
+    pub fn has_vote_of(&self, node: &NodeId) -> bool {
+        self.voters.contains(node)
+    }
+
+    /// Whether the replicas beyond a quorum may have until the next copy to vote. The round must end well
+    /// before `deadline`.
+    pub fn may_await_stragglers(&self, deadline: Tick) -> bool {
+        self.sends <= PATIENT_SENDS && self.send_at.plus_us(RESEND_US_MIN) < deadline
     }
 
     /// Whether the voters would form a quorum without the local replica, if one of them proposed.

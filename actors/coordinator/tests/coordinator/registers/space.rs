@@ -63,6 +63,41 @@ fn old_report_is_checked_by_a_round_that_applies_nothing() {
     assert_eq!(number(bank.execute(INCREMENT)), 3);
 }
 
+/// An increment whose proposer has old reports from both voters. Only the first has voted, without room.
+/// Returns the message for the second, which has room by now.
+fn with_outdated_report() -> (Bank, Vec<Envelope>) {
+    let mut bank = with_low(&[2, 3]);
+    learn_of_shortage(&mut bank);
+    bank.low = vec![2];
+    bank.pass(2_000_000);
+    let sent = bank.start(INCREMENT);
+    let held = bank.run(sent, |(node, _)| node == 3);
+    assert_eq!(labels(&held), [(3, RESERVE)]);
+    (bank, held)
+}
+
+#[test]
+fn vote_after_the_quorum_ends_an_old_report_before_that_refuses_growth() {
+    let (mut bank, held) = with_outdated_report();
+    assert_eq!(number(reply(&bank.finish(held))), 3);
+}
+
+#[test]
+fn old_report_of_a_silent_replica_refuses_growth_within_the_time_limit() {
+    let (mut bank, mut held) = with_outdated_report();
+    for _ in 0..ANSWER_US / 10_000 {
+        let sent = bank.rig.pass(10_000);
+        held.extend(bank.run(sent, |(node, _)| node == 3));
+    }
+    held.retain(|message| message.to.role == Role::Session);
+    assert_eq!(outcome(&held), DISK_FULL);
+
+    let sent = bank.start(INCREMENT);
+    let mut held = bank.run(sent, |(node, _)| node == 3);
+    held.retain(|message| message.to.role == Role::Session);
+    assert_eq!(outcome(&held), DISK_FULL, "the next round does not wait again");
+}
+
 #[test]
 fn full_disk_beside_a_dead_replica_refuses_growth() {
     let mut bank = with_low(&[2]);
