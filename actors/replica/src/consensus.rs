@@ -241,6 +241,7 @@ impl RegisterStep<'_> {
         ProposingReplica {
             owner: shard.owner(tree),
             clock,
+            tick_ms: now.tick.0 / 1000,
             floor,
             gc_generation: fence.gc_generation,
             issued_max: Hlc(latest.0.saturating_add(Hlc::from_ms(shard.config.limits.max_drift_ms).0)),

@@ -73,6 +73,7 @@ fn propose(register: &mut Register, commands: Vec<Command>, pages: &Pages) {
     let proposer = ProposingReplica {
         owner: ballot.owner,
         clock: Hlc(1),
+        tick_ms: 0,
         floor: Hlc(0),
 gc_generation: anser_model::GcGeneration(0),
         issued_max: issued,

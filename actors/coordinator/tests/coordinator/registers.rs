@@ -276,6 +276,7 @@ impl Bank {
             issued_max,
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
+            tick_ms: 0,
             confirmed_ms: None,
             reply_silence_ms: 300_000,
             room: Room::Enough,

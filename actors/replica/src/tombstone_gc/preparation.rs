@@ -41,7 +41,7 @@ pub(super) fn of(
 fn register_request(register: &Register) -> Request {
     // Any proposal ends overdue replies, so this request goes to the key's usual proposer. A read would be
     // proposed here, and void the rounds in which the receivers are asking.
-    let has_replies = register.accepted().is_some_and(|proposal| proposal.kept_replies() > 0);
+    let has_replies = register.accepted().is_some_and(|proposal| proposal.kept_requests() > 0);
     if has_replies && register.pending().is_none() {
         return Request::confirming(Vec::new());
     }

@@ -12,7 +12,7 @@ pub(crate) fn check(n: usize, register: &Register, floor: Hlc) -> Result<(), Str
         "has a value"
     } else if register.pending().is_some() {
         "has an intent or a record"
-    } else if register.accepted().is_some_and(|proposal| proposal.kept_replies() > 0) {
+    } else if register.accepted().is_some_and(|proposal| proposal.kept_requests() > 0) {
         "keeps a reply"
     } else if register.promised() != id.ballot {
         "has promised a higher ballot"

@@ -14,6 +14,7 @@ const PROPOSER: ProposingReplica = ProposingReplica {
     issued_max: Hlc(u64::MAX),
     default_ttl_ms: None,
     value_bytes_max: 0,
+    tick_ms: 0,
     confirmed_ms: None,
     reply_silence_ms: 300_000,
     room: Room::Enough,

@@ -2,7 +2,7 @@
 
 use super::{View, observe_failure};
 use crate::invariants::{kept_replies_are_bounded, pops_are_received, short_id};
-use crate::kernel::{MS, SECOND, true_wall_ms};
+use crate::kernel::{MS, SECOND};
 use crate::oracle::job_queues::{QueueEnding, popped};
 use crate::oracle::{KeptReply, Oracle};
 use crate::recorder::{Invariant, Recorder, Situation};
@@ -15,8 +15,6 @@ use bytes::Bytes;
 
 /// No reply is dropped this soon after its request was applied.
 const KEPT_US_MIN: u64 = RETRY_WINDOW_MS * MS;
-/// A confirmation whose timestamp is further ahead may free only the content of its reply.
-const CONFIRMATION_AHEAD_MS_MAX: u64 = 800;
 /// A request that takes longer has outlasted the recent results of its key.
 const LONG_REQUEST_US: u64 = 11 * SECOND;
 
@@ -61,12 +59,7 @@ fn follow_kept_replies(
     kept.retain(|reply| now < reply.applied_at + KEPT_US_MIN);
     let inherited = kept.len();
     for confirmation in requests.iter().flat_map(Request::confirmations) {
-        let is_confirmed = |reply: &KeptReply| reply.rid.sequential_hash() == confirmation.hash;
-        if confirmation.latest.ms() <= true_wall_ms(now) + CONFIRMATION_AHEAD_MS_MAX {
-            kept.retain(|reply| !is_confirmed(reply));
-        } else if let Some(reply) = kept.iter_mut().find(|reply| is_confirmed(reply)) {
-            reply.bytes = 0;
-        }
+        kept.retain(|reply| reply.rid.sequential_hash() != confirmation.hash);
     }
     let mut count_max = parent.map_or(0, |parent| parent.content.kept_replies()) + kept.len();
     for (request, verdict) in requests.iter().zip(verdicts) {

@@ -43,8 +43,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
         None => QueueIntent::random_call(began, &mut env.client.rng),
     };
     let slot = env.oracle.job_queues().slot(intent.queue);
-    // A misdated attempt must not stay in transit for longer than its reply is kept (I-33).
-    let is_delayed = !env.is_healed && intent.ahead_ms == 0 && env.client.rng.chance(DELAYED_ATTEMPTS);
+    let is_delayed = !env.is_healed && env.client.rng.chance(DELAYED_ATTEMPTS);
     let plan = DeliveryPlan {
         workload: Workload::Queues,
         kind: RetryKind::Linearizable,

@@ -187,6 +187,7 @@ fn propose(register: &Mutex<Register>, request: &Request) -> Vec<Reply> {
         issued_max,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        tick_ms: 0,
         confirmed_ms: None,
         reply_silence_ms: 300_000,
         room: Room::Enough,

@@ -13,6 +13,7 @@ mod kept;
 mod pending;
 mod propose;
 mod recent;
+mod reply_clock;
 mod request;
 
 pub use backing::{Backing, RETIRED_MAX, Retired};
@@ -101,6 +102,11 @@ impl Proposal {
 
     /// The number of replies that their receivers have not confirmed.
     pub fn kept_replies(&self) -> usize {
+        self.kept.as_deref().map_or(0, KeptReplies::unconfirmed)
+    }
+
+    /// That number, with the requests whose replies have ended but whose IDs must stay.
+    pub fn kept_requests(&self) -> usize {
         self.kept.as_deref().map_or(0, KeptReplies::len)
     }
 

@@ -55,6 +55,7 @@ fn register(commands: &[Command]) -> Register {
         issued_max: WRITTEN,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        tick_ms: 0,
         confirmed_ms: None,
         reply_silence_ms: 300_000,
         room: Room::Enough,

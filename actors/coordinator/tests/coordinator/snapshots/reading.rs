@@ -51,6 +51,7 @@ pub(super) fn state_of(values: &[&[u8]]) -> KeyState {
         issued_max: clock,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        tick_ms: 0,
         confirmed_ms: None,
         reply_silence_ms: 300_000,
         room: Room::Enough,

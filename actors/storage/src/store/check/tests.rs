@@ -155,6 +155,7 @@ fn registers_without_a_value() -> [Bytes; 3] {
             issued_max: clock,
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
+            tick_ms: 0,
             confirmed_ms: None,
             reply_silence_ms: 300_000,
             room: Room::Enough,

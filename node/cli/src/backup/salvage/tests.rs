@@ -31,6 +31,7 @@ fn counter(key: &'static str, later: Vec<Vec<Command>>) -> SalvagedEntry {
         issued_max: Hlc::from_ms(1_060_000),
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        tick_ms: 0,
         confirmed_ms: None,
         reply_silence_ms: 300_000,
         room: Room::Enough,

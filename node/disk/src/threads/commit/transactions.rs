@@ -70,6 +70,7 @@ mod tests {
             issued_max: clock,
             default_ttl_ms: None,
             value_bytes_max: 100,
+            tick_ms: 0,
             confirmed_ms: None,
             reply_silence_ms: 300_000,
             room: Room::Enough,

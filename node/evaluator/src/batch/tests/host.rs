@@ -288,6 +288,7 @@ impl Gateway {
                 .filter(|it| *it > 0)
                 .or(self.value_bytes_max.get())
                 .unwrap_or(VALUE_BYTES_MAX),
+            tick_ms: 0,
             confirmed_ms: None,
             reply_silence_ms: 300_000,
             room: Room::Enough,

@@ -10,16 +10,21 @@
 //! | confirmed | the receiver says so | its ID, among the recent requests |
 //! | dropped | the key has been available several times, and the receiver has stayed silent | its period |
 //!
+//! A request is *misdated* if an attempt has a timestamp in the future. A horizon at that time would refuse
+//! every other request. Such a reply therefore loses only its content, and its ID stays listed until later.
+//!
 //! The encoding is canonical. Numbers are sizes in bytes, and fields without one are varints.
 //!
 //! ```text
-//! has dropped 1 | if dropped: first 8, until 8
-//!               | count | (request ID hash 8, receiver 8, first 8, until 8, flags 1, overdue 1, heard,
-//!                          length, replies)*
+//! parts 1 | if dropped: first 8, until 8
+//!         | if it has a clock: see `reply_clock.rs`
+//!         | count | (request ID hash 8, receiver 8, first 8, until 8, flags 1, overdue 1, heard,
+//!                    length, replies)*
 //! ```
 
 use super::recent::{RecentRequests, Record};
-use super::{Keeping, ReplyConfirmation, Request};
+use super::reply_clock::ReplyClock;
+use super::{Keeping, ProposingReplica, ReplyConfirmation, Request};
 use crate::encoding::{ByteReader, put_length, put_length_prefixed, put_varint};
 use crate::hlc::Hlc;
 use crate::types::operation::Reply;
@@ -48,8 +53,13 @@ pub const CROWDED_SILENCE_MS: u64 = 75_000;
 const EARLY_PARTS: u64 = 8;
 /// The clocks of a receiver and of a proposer may differ by this much.
 const EXPIRY_MARGIN_MS: u64 = 1_000;
+const PART_DROPPED: u8 = 1;
+const PART_CLOCK: u8 = 2;
 const FLAG_RETRY: u8 = 1;
 const FLAG_NO_ROOM: u8 = 2;
+const FLAG_COUNTED_EARLY: u8 = 4;
+const FLAG_ENDED: u8 = 8;
+const FLAGS_ALL: u8 = FLAG_RETRY | FLAG_NO_ROOM | FLAG_COUNTED_EARLY | FLAG_ENDED;
 /// Maximum size of a reply's encoding, without its content.
 const HEADER_BYTES_MAX: usize = 4 * 8 + 2 + 2 * 10;
 const ENCODED_BYTES_MIN: usize = 4 * 8 + 2 + 2;
@@ -60,6 +70,8 @@ pub(super) struct KeptReplies {
     replies: Vec<KeptReply>,
     /// The latest `first` and the latest `until` of the dropped replies.
     dropped: Option<Keeping>,
+    /// The reading at the last proposal. It starts again once there are no replies.
+    clock: Option<ReplyClock>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +85,11 @@ struct KeptReply {
     had_no_room: bool,
     /// How often it has been found overdue since its receiver last asked.
     overdue: u8,
-    /// The Unix time at which its receiver last asked, or it was last found overdue.
+    /// Whether one of those counts preceded its period.
+    was_counted_early: bool,
+    /// Whether only its ID is still needed. It then has no content.
+    has_ended: bool,
+    /// The [time](ReplyClock) at which its receiver last asked, or it was last found overdue.
     heard_ms: u64,
     /// A `Vec<Reply>` in postcard.
     content: Bytes,
@@ -89,13 +105,32 @@ pub(super) enum KeptResult<R> {
 
 impl KeptReply {
     fn bytes(&self) -> usize {
-        self.content.len().max(KEPT_BYTES_MIN)
+        if self.has_ended { HEADER_BYTES_MAX } else { self.content.len().max(KEPT_BYTES_MIN) }
     }
 
-    /// A time in the future is no silence. Otherwise each change between proposers whose clocks differ would
-    /// count the reply as overdue.
     fn silence_ms(&self, now_ms: u64) -> u64 {
         now_ms.saturating_sub(self.heard_ms)
+    }
+
+    fn has_period_begun(&self, proposer: &ProposingReplica) -> bool {
+        proposer.confirmed_clock_ms().is_some_and(|now_ms| self.keeping.first.ms() <= now_ms)
+    }
+
+    /// Whether counting it as overdue would bring it closer to its end or its drop.
+    fn is_countable(&self, proposer: &ProposingReplica) -> bool {
+        !self.has_ended || self.has_period_begun(proposer)
+    }
+
+    /// Frees the content. The ID stays until it has been found overdue often enough within its period.
+    fn end(&mut self) {
+        self.content.clear();
+        self.has_ended = true;
+        self.restart_count();
+    }
+
+    fn restart_count(&mut self) {
+        self.overdue = 0;
+        self.was_counted_early = false;
     }
 }
 
@@ -112,6 +147,20 @@ impl KeptReplies {
         self.replies.len()
     }
 
+    /// The number of replies that have not ended.
+    pub(super) fn unconfirmed(&self) -> usize {
+        self.replies.iter().filter(|reply| !reply.has_ended).count()
+    }
+
+    fn now_ms(&self, proposer: &ProposingReplica) -> u64 {
+        ReplyClock::after(self.clock, proposer).time_ms
+    }
+
+    /// Stores the clock's reading for the next proposal.
+    pub(super) fn advance_clock(&mut self, proposer: &ProposingReplica) {
+        self.clock = (!self.replies.is_empty()).then(|| ReplyClock::after(self.clock, proposer));
+    }
+
     /// The size of all replies, as the bounds count it.
     pub(super) fn bytes(&self) -> usize {
         self.replies.iter().map(KeptReply::bytes).sum()
@@ -124,11 +173,16 @@ impl KeptReplies {
     }
 
     /// The kept reply of a request, whose receiver has thereby shown that it is alive. The inner `None` is a
-    /// reply that this build cannot decode.
-    pub(super) fn ask(&mut self, request: &Request, now_ms: u64) -> Option<KeptResult<Option<Vec<Reply>>>> {
+    /// reply that has ended, or that this build cannot decode.
+    pub(super) fn ask(
+        &mut self,
+        request: &Request,
+        proposer: &ProposingReplica,
+    ) -> Option<KeptResult<Option<Vec<Reply>>>> {
         let hash = request.rid.sequential_hash();
+        let now_ms = self.now_ms(proposer);
         let reply = self.replies.iter_mut().find(|reply| reply.hash == hash)?;
-        reply.overdue = 0;
+        reply.restart_count();
         reply.heard_ms = now_ms;
         Some(match reply.had_no_room {
             true => KeptResult::NoRoom,
@@ -146,8 +200,9 @@ impl KeptReplies {
         request: &Request,
         keeping: Keeping,
         result: KeptResult<&[Reply]>,
-        now_ms: u64,
+        proposer: &ProposingReplica,
     ) {
+        let heard_ms = self.now_ms(proposer);
         let content = match result {
             KeptResult::Replies(replies) => postcard::to_allocvec(replies).unwrap_or_default().into(),
             KeptResult::NoRoom => Bytes::new(),
@@ -159,9 +214,12 @@ impl KeptReplies {
             was_retry: request.retry,
             had_no_room: matches!(result, KeptResult::NoRoom),
             overdue: 0,
-            heard_ms: now_ms,
+            was_counted_early: false,
+            has_ended: false,
+            heard_ms,
             content,
         });
+        self.advance_clock(proposer);
     }
 
     /// Removes a reply, and leaves its ID in `recent`, so that a delayed attempt is not applied again. The ID
@@ -177,10 +235,10 @@ impl KeptReplies {
         recent.add(Record { hash, issued: latest, was_retry, replies: &[] });
     }
 
-    /// Frees the content of a reply that its receiver has, but whose ID must stay listed.
-    pub(super) fn clear_content(&mut self, hash: u64) {
+    /// Ends the reply of a misdated request, whose ID must stay listed.
+    pub(super) fn end_misdated(&mut self, hash: u64) {
         if let Some(reply) = self.replies.iter_mut().find(|reply| reply.hash == hash) {
-            reply.content.clear();
+            reply.end();
         }
     }
 
@@ -204,23 +262,32 @@ impl KeptReplies {
     }
 
     /// Whether [`KeptReplies::count_overdue`] is due.
-    pub(super) fn has_overdue(&self, now_ms: u64, usual_ms: u64) -> bool {
-        let overdue_after_ms = self.overdue_after_ms(now_ms, usual_ms);
-        self.replies.iter().any(|reply| reply.silence_ms(now_ms) >= overdue_after_ms)
+    pub(super) fn has_overdue(&self, proposer: &ProposingReplica) -> bool {
+        let now_ms = self.now_ms(proposer);
+        let overdue_after_ms = self.overdue_after_ms(now_ms, proposer.reply_silence_ms);
+        let is_overdue = |reply: &KeptReply| reply.silence_ms(now_ms) >= overdue_after_ms;
+        self.replies.iter().any(|reply| is_overdue(reply) && reply.is_countable(proposer))
     }
 
     /// Counts the overdue replies, and drops those that have been counted often enough. A quorum must just
     /// have been available, so that their receivers could have asked.
-    pub(super) fn count_overdue(&mut self, now_ms: u64, usual_ms: u64, recent: &mut RecentRequests) {
-        let overdue_after_ms = self.overdue_after_ms(now_ms, usual_ms);
+    pub(super) fn count_overdue(&mut self, proposer: &ProposingReplica, recent: &mut RecentRequests) {
+        let now_ms = self.now_ms(proposer);
+        let overdue_after_ms = self.overdue_after_ms(now_ms, proposer.reply_silence_ms);
         let counted_after_ms = overdue_after_ms - overdue_after_ms / EARLY_PARTS;
-        for reply in self.replies.iter_mut().filter(|reply| reply.silence_ms(now_ms) >= counted_after_ms) {
+        for reply in &mut self.replies {
+            if reply.silence_ms(now_ms) < counted_after_ms || !reply.is_countable(proposer) {
+                continue;
+            }
             reply.overdue = reply.overdue.saturating_add(1);
             reply.heard_ms = now_ms;
+            reply.was_counted_early |= !reply.has_period_begun(proposer);
+            // A drop refuses all requests that began before this one, so they must have had their answers.
+            if reply.overdue >= OVERDUE_MAX && reply.was_counted_early {
+                reply.end();
+            }
         }
-        // The record of a period in the future would refuse every request until that time.
-        let is_due =
-            |reply: &mut KeptReply| reply.overdue >= OVERDUE_MAX && reply.keeping.first.ms() <= now_ms;
+        let is_due = |reply: &mut KeptReply| reply.overdue >= OVERDUE_MAX;
         for KeptReply { keeping, was_retry, .. } in self.replies.extract_if(.., is_due) {
             // For a retry without an extension, which a node of an earlier protocol version asks for.
             recent.raise_horizons(keeping.first, was_retry);
@@ -230,10 +297,14 @@ impl KeptReplies {
         }
     }
 
-    /// The time at which the longest silent receiver was last heard. A reply whose period is in the future
-    /// counts from the start of that period, since it cannot be dropped earlier.
+    /// The time at which the longest silent receiver was last heard. A reply that has ended counts from the
+    /// start of its period, since it cannot be dropped earlier.
     pub(super) fn oldest_ms(&self) -> Option<u64> {
-        self.replies.iter().map(|reply| reply.heard_ms.max(reply.keeping.first.ms())).min()
+        let since_ms = |reply: &KeptReply| match reply.has_ended {
+            true => reply.heard_ms.max(reply.keeping.first.ms()),
+            false => reply.heard_ms,
+        };
+        self.replies.iter().map(since_ms).min()
     }
 
     /// The time from which the record of the dropped replies can be removed.
@@ -249,21 +320,29 @@ impl KeptReplies {
     /// A slight overestimate of the encoded size.
     pub(super) fn encoded_size_hint(&self) -> usize {
         let replies = self.replies.iter().map(|reply| HEADER_BYTES_MAX + reply.content.len());
-        HEADER_BYTES_MAX + replies.sum::<usize>()
+        HEADER_BYTES_MAX + ReplyClock::ENCODED_BYTES_MAX + replies.sum::<usize>()
     }
 
     pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
-        out.push(u8::from(self.dropped.is_some()));
+        let flag = |flag, is_set| if is_set { flag } else { 0 };
+        out.push(flag(PART_DROPPED, self.dropped.is_some()) | flag(PART_CLOCK, self.clock.is_some()));
         if let Some(dropped) = self.dropped {
             put_keeping(out, dropped);
+        }
+        if let Some(clock) = self.clock {
+            clock.encode_into(out);
         }
         put_length(out, self.replies.len());
         for reply in &self.replies {
             out.extend_from_slice(&reply.hash.to_le_bytes());
             out.extend_from_slice(&reply.receiver.to_le_bytes());
             put_keeping(out, reply.keeping);
-            let flag = |flag, is_set| if is_set { flag } else { 0 };
-            out.push(flag(FLAG_RETRY, reply.was_retry) | flag(FLAG_NO_ROOM, reply.had_no_room));
+            out.push(
+                flag(FLAG_RETRY, reply.was_retry)
+                    | flag(FLAG_NO_ROOM, reply.had_no_room)
+                    | flag(FLAG_COUNTED_EARLY, reply.was_counted_early)
+                    | flag(FLAG_ENDED, reply.has_ended),
+            );
             out.push(reply.overdue);
             put_varint(out, reply.heard_ms);
             put_length_prefixed(out, &reply.content);
@@ -272,11 +351,12 @@ impl KeptReplies {
 
     /// `keep` returns its argument, or nothing to strip the contents.
     pub(super) fn read(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Option<KeptReplies> {
-        let dropped =
-            if reader.byte().filter(|byte| *byte <= 1)? == 1 { Some(read_keeping(reader)?) } else { None };
+        let parts = reader.byte().filter(|parts| parts & !(PART_DROPPED | PART_CLOCK) == 0)?;
+        let dropped = if parts & PART_DROPPED != 0 { Some(read_keeping(reader)?) } else { None };
+        let clock = if parts & PART_CLOCK != 0 { Some(ReplyClock::read(reader)?) } else { None };
         let count = reader.count(ENCODED_BYTES_MIN)?;
         let replies = (0..count).map(|_| read_reply(reader, &keep)).collect::<Option<_>>()?;
-        let kept = KeptReplies { replies, dropped };
+        let kept = KeptReplies { replies, dropped, clock };
         (!kept.is_empty()).then_some(kept)
     }
 }
@@ -294,12 +374,20 @@ fn read_reply(reader: &mut ByteReader<'_>, keep: impl Fn(&[u8]) -> Bytes) -> Opt
     let hash = reader.u64()?;
     let receiver = reader.u64()?;
     let keeping = read_keeping(reader)?;
-    let flags = reader.byte().filter(|flags| flags & !(FLAG_RETRY | FLAG_NO_ROOM) == 0)?;
-    let was_retry = flags & FLAG_RETRY != 0;
-    let had_no_room = flags & FLAG_NO_ROOM != 0;
+    let flags = reader.byte().filter(|flags| flags & !FLAGS_ALL == 0)?;
     let overdue = reader.byte()?;
     let heard_ms = reader.canonical_varint()?;
     let length = reader.count(1)?;
-    let content = keep(reader.take(length)?);
-    Some(KeptReply { hash, receiver, keeping, was_retry, had_no_room, overdue, heard_ms, content })
+    Some(KeptReply {
+        hash,
+        receiver,
+        keeping,
+        was_retry: flags & FLAG_RETRY != 0,
+        had_no_room: flags & FLAG_NO_ROOM != 0,
+        overdue,
+        was_counted_early: flags & FLAG_COUNTED_EARLY != 0,
+        has_ended: flags & FLAG_ENDED != 0,
+        heard_ms,
+        content: keep(reader.take(length)?),
+    })
 }

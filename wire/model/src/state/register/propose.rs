@@ -34,6 +34,8 @@ pub struct ProposingReplica {
     pub owner: u64,
     /// The replica's clock.
     pub clock: Hlc,
+    /// The replica's monotonic clock. Its origin changes only together with `owner`.
+    pub tick_ms: u64,
     /// The GC floor: tombstones up to this time may have been collected.
     pub floor: Hlc,
     /// The generation of tombstone GC.
@@ -290,7 +292,7 @@ impl Proposal {
         }
         let after = proposer.floor.max(self.recent.horizon(request.retry));
         // A request that was applied gets its recorded result, even if it would be refused or blocked now.
-        let kept = match self.kept.as_mut().and_then(|kept| kept.ask(request, proposer.reply_clock_ms())) {
+        let kept = match self.kept.as_mut().and_then(|kept| kept.ask(request, proposer)) {
             Some(KeptResult::Replies(replies)) => Some(replies),
             Some(KeptResult::NoRoom) => return Verdict::NoRoomForAnyAttempt,
             None => None,
@@ -335,7 +337,7 @@ impl Proposal {
         // A failed condition is recorded too, or a delayed attempt could succeed after its retry failed.
         if let Some(keeping) = request.keeping() {
             let result = KeptResult::Replies(request.recorded_part(&replies));
-            self.kept.get_or_insert_default().keep(request, keeping, result, proposer.reply_clock_ms());
+            self.kept.get_or_insert_default().keep(request, keeping, result, proposer);
         } else if let Some(record) = request.delivery_record(&replies) {
             self.recent.record(request, issued, &record, batch.paging.is_extended());
         } else {

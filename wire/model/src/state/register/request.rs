@@ -52,10 +52,10 @@ pub struct RequestExtension {
 }
 
 /// The period in which a receiver asks for a reply. It changes between attempts only if the receiver's clock
-/// was ahead, and then moves back.
+/// was so far ahead that it would end after [`ASKING_MS_MAX`](super::ASKING_MS_MAX), and then moves back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Keeping {
-    /// The least timestamp of the attempts so far.
+    /// The timestamp of the first attempt, or `until` if that is earlier.
     pub first: Hlc,
     /// No attempt with a later timestamp is applied.
     pub until: Hlc,

@@ -27,6 +27,7 @@ fn proposer(owner: u64, now_ms: u64) -> ProposingReplica {
         issued_max,
         default_ttl_ms: None,
         value_bytes_max: 1 << 20,
+        tick_ms: now_ms,
         confirmed_ms: Some(now_ms),
         reply_silence_ms: 300_000,
         room: Room::Enough,

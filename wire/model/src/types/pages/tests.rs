@@ -65,6 +65,7 @@ impl Store {
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
+            tick_ms: 0,
             confirmed_ms: None,
             reply_silence_ms: 300_000,
             room: Room::Enough,

@@ -80,10 +80,10 @@ impl ReplyKeeping {
         let period = Keeping { first: issued, until: after(self.asking_ms + CLOCK_MARGIN_MS) };
         let attempts = self.attempts.get_or_insert(Attempts { rid, period, latest: issued });
         attempts.latest = attempts.latest.max(issued);
-        // After a clock that was ahead, the period must move back, or the nodes would refuse it for as long.
-        // Its end moves only as far as they demand, so that it still covers the earlier attempts.
-        attempts.period.first = attempts.period.first.min(issued);
+        // After a clock that was ahead, the nodes would refuse a period that ends too late. It moves back only
+        // as far as they demand, so that it still covers the earlier attempts.
         attempts.period.until = attempts.period.until.min(after(ASKING_MS_MAX));
+        attempts.period.first = attempts.period.first.min(attempts.period.until);
         self.is_in_flight = true;
         let extension = request.extension.get_or_insert_default();
         extension.keeping = Some(attempts.period);

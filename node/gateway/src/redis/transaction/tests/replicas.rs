@@ -174,6 +174,7 @@ impl Replicas {
             issued_max: Hlc(u64::MAX),
             default_ttl_ms: None,
             value_bytes_max: self.setup.value_bytes_max,
+            tick_ms: 0,
             confirmed_ms: None,
             reply_silence_ms: 300_000,
             room: Room::Enough,

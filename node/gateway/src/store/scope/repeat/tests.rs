@@ -39,6 +39,7 @@ impl Replica {
             issued_max: Hlc::from_ms(now_ms + 1000),
             default_ttl_ms: None,
             value_bytes_max: 1 << 20,
+            tick_ms: 0,
             confirmed_ms: None,
             reply_silence_ms: 300_000,
             room: Room::Enough,

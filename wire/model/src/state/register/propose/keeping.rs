@@ -1,8 +1,8 @@
 //! The rules for requests whose replies are [kept](super::super::kept), and for their confirmations.
 //!
 //! Such a request may get a later timestamp under its ID, so that no horizon leaves it in doubt. Invariant
-//! (I-33): when its reply ends, a horizon or the record of dropped replies covers all those timestamps. The
-//! exception is an attempt from a clock that was ahead, which stays in transit until its reply is dropped.
+//! (I-33): when its reply ends, a horizon or the record of dropped replies covers all those timestamps. If
+//! one of them is in the future, the ID stays listed until then, for at most [`ASKING_MS_MAX`].
 
 use super::{ProposingReplica, Request, Room, Verdict};
 use crate::state::register::kept::KeptResult;
@@ -13,11 +13,9 @@ use crate::types::operation::{Command, EDITS_BYTES_MAX, KeyCommand, TransactionC
 const CONFIRMED_LAG_MS_MAX: u64 = 1_000;
 
 impl ProposingReplica {
-    /// The time by which kept replies age. It stays near the confirmed time. Otherwise a clock that is
-    /// ahead would postpone their drop, and would move the horizons into the future.
-    pub(super) fn reply_clock_ms(&self) -> u64 {
-        let limit_ms = self.confirmed_ms.map_or(u64::MAX, |ms| ms.saturating_add(CONFIRMED_LAG_MS_MAX));
-        self.clock.ms().min(limit_ms)
+    /// The clock, held near the confirmed time. One that is ahead would move the horizons into the future.
+    pub(in crate::state::register) fn confirmed_clock_ms(&self) -> Option<u64> {
+        Some(self.clock.ms().min(self.confirmed_ms?.saturating_add(CONFIRMED_LAG_MS_MAX)))
     }
 }
 
@@ -50,25 +48,24 @@ impl Proposal {
                 self.kept.get_or_insert_default().confirm(*confirmation, &mut self.recent);
             } else if let Some(kept) = &mut self.kept {
                 // This timestamp would move the horizons into the future. The reply is dropped later instead.
-                kept.clear_content(confirmation.hash);
+                kept.end_misdated(confirmation.hash);
             }
         }
         let Some(kept) = &mut self.kept else { return };
-        if proposer.confirmed_ms.is_some() {
-            kept.expire_dropped(proposer.reply_clock_ms(), &mut self.recent);
+        kept.advance_clock(proposer);
+        if let Some(now_ms) = proposer.confirmed_clock_ms() {
+            kept.expire_dropped(now_ms, &mut self.recent);
         }
         self.kept.take_if(|kept| kept.is_empty());
     }
 
     pub(super) fn has_overdue_replies(&self, proposer: &ProposingReplica) -> bool {
-        // An unconfirmed clock may be ahead. Its count would then postpone the next one for as long.
-        let kept = self.kept.as_ref().filter(|_| proposer.confirmed_ms.is_some());
-        kept.is_some_and(|kept| kept.has_overdue(proposer.reply_clock_ms(), proposer.reply_silence_ms))
+        self.kept.as_ref().is_some_and(|kept| kept.has_overdue(proposer))
     }
 
     pub(super) fn count_overdue_replies(&mut self, proposer: &ProposingReplica) {
         if let Some(kept) = &mut self.kept {
-            kept.count_overdue(proposer.reply_clock_ms(), proposer.reply_silence_ms, &mut self.recent);
+            kept.count_overdue(proposer, &mut self.recent);
         }
     }
 
@@ -85,8 +82,7 @@ impl Proposal {
             Some(Verdict::Forgotten)
         } else {
             let until_max_ms = proposer.issued_max.ms().saturating_add(ASKING_MS_MAX);
-            (keeping.first > proposer.issued_max || keeping.until.ms() > until_max_ms)
-                .then_some(Verdict::TooNew)
+            (keeping.first.max(keeping.until).ms() > until_max_ms).then_some(Verdict::TooNew)
         }
     }
 
@@ -95,12 +91,7 @@ impl Proposal {
     pub(super) fn refuse_for_room(&mut self, proposer: &ProposingReplica, request: &Request) -> Verdict {
         let is_final = request.retry && proposer.room == Room::QuorumShortage;
         let Some(keeping) = request.keeping().filter(|_| is_final) else { return Verdict::NoRoom };
-        self.kept.get_or_insert_default().keep(
-            request,
-            keeping,
-            KeptResult::NoRoom,
-            proposer.reply_clock_ms(),
-        );
+        self.kept.get_or_insert_default().keep(request, keeping, KeptResult::NoRoom, proposer);
         Verdict::NoRoomForAnyAttempt
     }
 

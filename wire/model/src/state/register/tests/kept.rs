@@ -1,5 +1,7 @@
 //! Tests of kept replies, and of requests while disk space is low.
 
+mod clocks;
+
 use super::*;
 use crate::types::operation::End;
 use crate::types::pages::PageSizes;
@@ -26,8 +28,13 @@ impl Queue {
     }
 
     fn wait(&mut self, ms: u64) {
-        let ProposingReplica { clock, issued_max, confirmed_ms, .. } =
-            proposer(1, self.replica.clock.ms() + ms);
+        self.replica.tick_ms += ms;
+        self.set_clock(self.replica.clock.ms() + ms);
+    }
+
+    /// Sets the wall clock and the confirmed time. No time passes.
+    fn set_clock(&mut self, now_ms: u64) {
+        let ProposingReplica { clock, issued_max, confirmed_ms, .. } = proposer(1, now_ms);
         self.replica = ProposingReplica { clock, issued_max, confirmed_ms, ..self.replica };
     }
 
@@ -168,40 +175,6 @@ fn confirmation_of_an_abandoned_request_keeps_its_first_attempt_from_popping() {
 }
 
 #[test]
-fn confirmation_from_a_clock_that_is_ahead_frees_the_share_and_moves_no_horizon() {
-    let mut queue = Queue::new(2, KEPT_BYTES_PER_RECEIVER_MAX);
-    let pop = queue.pop(1);
-    queue.run(&pop);
-    queue.confirm(&Request { issued: Hlc::from_ms(NOW_MS + DAY_MS), ..pop.clone() });
-    assert_eq!(queue.kept(), 1);
-    assert_eq!(queue.run(&again(&pop)), Verdict::Forgotten);
-    let next = queue.pop(1);
-    assert_eq!(job(&queue.run(&next)), 1);
-}
-
-#[test]
-fn reply_from_a_clock_that_was_ahead_is_not_dropped_before_its_period() {
-    let mut queue = Queue::new(2, 1);
-    let right = queue.replica;
-    queue.wait(DAY_MS);
-    queue.replica.confirmed_ms = Some(NOW_MS);
-    let misdated = queue.pop(1);
-    queue.run(&misdated);
-    queue.replica = right;
-    for _ in 0..2 * OVERDUE_MAX {
-        queue.wait(SILENCE_MS);
-        queue.read();
-    }
-    assert_eq!(queue.register.dead_from_ms(), Some(NOW_MS + DAY_MS), "tombstone GC waits too");
-    let next = queue.pop(2);
-    assert_eq!(job(&queue.run(&next)), 1);
-    queue.confirm(&next);
-    queue.wait(DAY_MS);
-    queue.read();
-    assert_eq!(queue.kept(), 0);
-}
-
-#[test]
 fn full_share_withholds_only_its_receivers_pops_until_a_confirmation() {
     let mut queue = Queue::new(4, KEPT_BYTES_PER_RECEIVER_MAX);
     let [first, second, foreign] = [1, 1, 2].map(|receiver| queue.pop(receiver));
@@ -318,53 +291,6 @@ fn reply_outlives_its_period_and_no_attempt_pops_again_after_its_drop() {
     queue.drop_replies(SILENCE_MS);
     assert!(matches!(queue.run(&last), Verdict::TooOld { .. }));
     assert_eq!(queue.run(&queue.restamped(&pop)), Verdict::Forgotten);
-}
-
-#[test]
-fn proposer_whose_clock_is_behind_ends_no_reply() {
-    let mut queue = Queue::new(1, 1);
-    let slow = queue.replica;
-    let pop = queue.pop(1);
-    queue.run(&pop);
-    for _ in 0..2 * OVERDUE_MAX {
-        queue.wait(DAY_MS);
-        queue.read();
-        queue.replica = slow;
-        queue.read();
-    }
-    assert_eq!(job(&queue.run(&again(&pop))), 0);
-}
-
-#[test]
-fn proposer_whose_clock_is_ahead_does_not_postpone_a_drop() {
-    for confirmed_ms in [None, Some(NOW_MS)] {
-        let mut queue = Queue::new(1, 1);
-        let pop = queue.pop(1);
-        queue.run(&pop);
-        let right = queue.replica;
-        queue.wait(DAY_MS);
-        queue.replica.confirmed_ms = confirmed_ms;
-        queue.read();
-        queue.replica = right;
-        queue.drop_replies(SILENCE_MS);
-    }
-}
-
-#[test]
-fn proposer_whose_clock_is_ahead_moves_no_horizon() {
-    for is_confirmed in [false, true] {
-        let mut queue = Queue::new(2, 1);
-        let pop = queue.pop(1);
-        queue.run(&pop);
-        queue.drop_replies(SILENCE_MS);
-        let right = queue.replica;
-        queue.wait(2 * ASKING_MS_MAX);
-        queue.replica.confirmed_ms = right.confirmed_ms.filter(|_| is_confirmed);
-        queue.read();
-        queue.replica = right;
-        let next = queue.pop(2);
-        assert_eq!(job(&queue.run(&next)), 1);
-    }
 }
 
 #[test]

@@ -72,12 +72,15 @@ fn attempts_share_their_period_until_the_request_is_reissued() {
 }
 
 #[test]
-fn period_moves_back_after_a_clock_that_was_ahead() {
+fn period_moves_back_only_to_its_limit_after_a_clock_that_was_ahead() {
     let asking_ms = HOUR.as_millis() as u64 + 1_000;
-    for (ahead_ms, until_ms) in [(1_200_000, 1_200_000 + asking_ms), (2 * ASKING_MS_MAX, 5 + ASKING_MS_MAX)] {
+    let limit_ms = 5 + ASKING_MS_MAX;
+    for (ahead_ms, first_ms, until_ms) in
+        [(1_200_000, 1_200_000, 1_200_000 + asking_ms), (2 * ASKING_MS_MAX, limit_ms, limit_ms)]
+    {
         let mut driver = keeping();
         attempt(&mut driver, 1, ahead_ms);
-        let period = Keeping { first: Hlc::from_ms(5), until: Hlc::from_ms(until_ms) };
+        let period = Keeping { first: Hlc::from_ms(first_ms), until: Hlc::from_ms(until_ms) };
         assert_eq!(attempt(&mut driver, 1, 5).keeping(), Some(period));
         assert_eq!(attempt(&mut driver, 1, 9).keeping(), Some(period));
         assert_eq!(driver.take_confirmations()[1].latest, Hlc::from_ms(ahead_ms));
