@@ -34,6 +34,8 @@ impl WorkerScope {
     pub(crate) fn of_barrier(action: &Action) -> WorkerScope {
         let waits_on_host = match action {
             Action::StreamRead(_) | Action::Script(_) => true,
+            Action::Pop(pop) if pop.blocking == Blocking::Forever => true,
+            Action::Compound { blocking: Blocking::Forever, .. } => true,
             Action::Pop(pop) => pop.blocking == Blocking::No && pop.keys.iter().all(is_rq_queue),
             Action::Compound { compound, blocking } => {
                 *blocking == Blocking::No && compound.source_list().is_some_and(is_rq_queue)

@@ -267,6 +267,8 @@ fn command_of_a_worker_outwaits_an_abandoned_pop_in_doubt() {
     for (key, lines) in [
         ("jobs", "EVAL \"return redis.call('RPUSH', KEYS[1], 'c')\" 1 jobs\n"),
         ("jobs", "MULTI\nRPUSH jobs c\nEXEC\n"),
+        ("jobs", "BRPOP jobs 0\n"),
+        ("jobs", "BLMOVE jobs active LEFT LEFT 0\n"),
         ("rq:queue:mail", "LMOVE rq:queue:mail rq:queue:mail:intermediate LEFT RIGHT\n"),
         ("rq:queue:mail", "LPOP rq:queue:mail\n"),
         ("rq:queue:mail", "LMPOP 1 rq:queue:mail LEFT\n"),
