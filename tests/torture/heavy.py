@@ -15,7 +15,7 @@ from answers import is_out_of_space
 from cluster import Task
 from faults import nearly_full_majority
 from history import LINEARIZABLE, Failure, Key, now, say
-from residents import Consumer, Crew, Producer, Queue, Resident, Uploader, Writer
+from residents import Consumer, Crew, Producer, Queue, Resident, SmallWriter, Uploader, Writer
 from scene import Scene
 from strain import METRICS, Strain
 from trial import ANSWERED_WITHIN_S, HEALS_WITHIN_S, Trial
@@ -37,6 +37,7 @@ MEMORY = "128MiB"
 # Shorter than in the default scenario, since the last episode reads every key again.
 CLUSTER_S = 300
 WRITERS = ["redis"] * 5 + ["http"] * 2 + ["sdk"]
+SMALL_WRITERS = 80
 SURGE_CLIENTS = 32
 SURGE_AFTER_S = (3, 25)
 # The queues have a backlog, and the nodes have tables, before the disks fill.
@@ -69,6 +70,7 @@ CREWS = [BUSY_CREW, LEAVING_CREW] + [SLOW_CREW] * 2 + [OUTPACED_CREW] * 4
 def create_residents(trial: Trial, keys: Keys) -> list[Resident]:
     clients = trial.clients
     residents: list[Resident] = [Writer(clients, keys, trial.fork(), interface) for interface in WRITERS]
+    residents += [SmallWriter(clients, keys, trial.fork(), "redis") for _ in range(SMALL_WRITERS)]
     for crew in CREWS:
         key = keys.create("jobs", LINEARIZABLE, "queue", "list")
         key.has_leavers = crew.has_leavers

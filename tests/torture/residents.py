@@ -17,6 +17,8 @@ PADDING_BYTES = [100] * 150 + [1000] * 60 + [4000] * 80 + [100_000] * 9 + [LARGE
 # The mean time between the steps of one client.
 STEP_PAUSE_S = 0.04
 FAILURE_PAUSE_S = 0.3
+OPERATIONS_PER_OWN_KEY = 100
+OWN_READS_SHARE = 0.1
 
 
 class Resident(Worker):
@@ -66,6 +68,21 @@ class Resident(Worker):
 class Writer(Resident):
     def step(self) -> None:
         values(self)
+
+
+class SmallWriter(Resident):
+    """Overwrites a key of its own. It shares no round with a large value, so it keeps the write rate high."""
+
+    padding_bytes = [100]
+    key: Key | None = None
+
+    def step(self) -> None:
+        if not self.key or len(self.key.operations) >= OPERATIONS_PER_OWN_KEY:
+            self.key = self.keys.create("small_values", self.keyspace(), "value")
+        if self.happens(OWN_READS_SHARE):
+            self.send(self.key, "get")
+        else:
+            self.send(self.key, "put", value=self.value())
 
 
 class Crew(NamedTuple):
