@@ -9,8 +9,8 @@ use anser_proto::keyspace_limit::FullKeyspaces;
 /// A node without room leaves its keys to another for this long after that has voted with room. It then
 /// proposes again, since it would otherwise never learn that the other has become unable to.
 const SUCCESSOR_MS: u64 = 5_000;
-/// Once a round has waited in vain for a node's vote, no round waits for it for this long. The wait delays the
-/// removals of its batch too.
+/// Once a round has waited in vain for a node's vote, no round waits for it for this long. The wait delays
+/// the removals of its batch too.
 const AWAITING_PAUSE_MS: u64 = 5_000;
 
 /// A node's report of low space.

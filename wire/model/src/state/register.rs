@@ -12,6 +12,7 @@ mod codec;
 mod kept;
 mod pending;
 mod propose;
+mod proposing_replica;
 mod recent;
 mod reply_clock;
 mod request;
@@ -23,7 +24,8 @@ pub use kept::{
     OVERDUE_MAX,
 };
 pub use pending::{CommitRecord, Draft, Intent, Pending, RECORDS_BYTES_MAX, RECORDS_MAX};
-pub use propose::{Paging, ProposeStep, ProposingReplica, Room, Verdict};
+pub use propose::{Paging, ProposeStep, Verdict};
+pub use proposing_replica::{ProposingReplica, Room};
 pub use recent::{RECENT_BYTES_MAX, RECENT_MAX, RECENT_MS};
 pub use request::{
     CONFIRMATIONS_MAX, Keeping, ReplyConfirmation, Request, RequestExtension, commits_block, hands_over_data,

@@ -80,8 +80,8 @@ impl ReplyKeeping {
         let period = Keeping { first: issued, until: after(self.asking_ms + CLOCK_MARGIN_MS) };
         let attempts = self.attempts.get_or_insert(Attempts { rid, period, latest: issued });
         attempts.latest = attempts.latest.max(issued);
-        // After a clock that was ahead, the nodes would refuse a period that ends too late. It moves back only
-        // as far as they demand, so that it still covers the earlier attempts.
+        // After a clock that was ahead, the nodes would refuse a period that ends too late. It moves back
+        // only as far as they demand, so that it still covers the earlier attempts.
         attempts.period.until = attempts.period.until.min(after(ASKING_MS_MAX));
         attempts.period.first = attempts.period.first.min(attempts.period.until);
         self.is_in_flight = true;

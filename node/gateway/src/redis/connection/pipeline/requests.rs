@@ -185,7 +185,8 @@ impl Pipeline {
         let session = self.session.clone();
         self.tasks.push(async move {
             let is_awaited = || part.write.is_awaited(&session);
-            let (key, commands) = (group.key.clone(), group.commands.clone());
+            let key = group.key.clone();
+            let commands = group.commands.clone();
             let result =
                 session.execute_in_order(Sequel::Nothing, key, commands, start_by, Some(&is_awaited)).await;
             part.finish(&session, group, result).await

@@ -9,16 +9,6 @@ use crate::state::register::kept::KeptResult;
 use crate::state::register::{ASKING_MS_MAX, KEPT_BYTES_MAX, Proposal};
 use crate::types::operation::{Command, EDITS_BYTES_MAX, KeyCommand, TransactionCommand};
 
-/// The confirmed time may trail a right clock by this much.
-const CONFIRMED_LAG_MS_MAX: u64 = 1_000;
-
-impl ProposingReplica {
-    /// The clock, held near the confirmed time. One that is ahead would move the horizons into the future.
-    pub(in crate::state::register) fn confirmed_clock_ms(&self) -> Option<u64> {
-        Some(self.clock.ms().min(self.confirmed_ms?.saturating_add(CONFIRMED_LAG_MS_MAX)))
-    }
-}
-
 impl Request {
     /// Whether the request only deletes or restores its key, under any guards. It then needs no page, takes
     /// no lock and has a small reply.
