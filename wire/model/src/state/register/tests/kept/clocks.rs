@@ -65,6 +65,15 @@ fn id_of_a_misdated_request_is_counted_only_within_its_period() {
 }
 
 #[test]
+fn period_cannot_begin_after_the_limit() {
+    let mut queue = Queue::new(1, 1);
+    let mut pop = queue.pop(1);
+    let keeping = pop.extension.as_mut().unwrap().keeping.as_mut().unwrap();
+    keeping.first = Hlc::from_ms(NOW_MS + ASKING_MS_MAX + DAY_MS);
+    assert_eq!(queue.run(&pop), Verdict::TooNew);
+}
+
+#[test]
 fn drop_of_a_misdated_reply_leaves_no_recent_pop_in_doubt() {
     let mut queue = Queue::new(2, 1);
     let first_ms = NOW_MS + u64::from(OVERDUE_MAX) * SILENCE_MS - 1_000;
@@ -94,13 +103,17 @@ fn clock_that_jumps_back_and_forth_ends_no_reply() {
 
 #[test]
 fn no_wrong_clock_holds_up_the_writes_behind_a_dead_receiver() {
-    for (pop_ms, later_ms) in [(NOW_MS + DAY_MS, NOW_MS), (NOW_MS, NOW_MS - 600_000)] {
+    for (pop_ms, later_ms, owner) in
+        [(NOW_MS + DAY_MS, NOW_MS, 1), (NOW_MS + DAY_MS, NOW_MS, 2), (NOW_MS, NOW_MS - 600_000, 1)]
+    {
         let mut queue = Queue::new(2, KEPT_BYTES_MAX);
         queue.set_clock(pop_ms);
         queue.replica.confirmed_ms = None;
         let pop = queue.pop(1);
         queue.run(&pop);
         queue.set_clock(later_ms);
+        queue.replica.owner = owner;
+        queue.read();
         queue.drop_replies(CROWDED_SILENCE_MS);
         let next = queue.pop(2);
         assert_eq!(job(&queue.run(&next)), 1);
