@@ -110,6 +110,10 @@ impl Problem {
         Problem::new(Cause::ConditionFailed, detail)
     }
 
+    pub fn has_cause(&self, cause: Cause) -> bool {
+        self.r#type.strip_prefix(TYPE_PREFIX) == Some(cause.report().name)
+    }
+
     /// Whether a write may have been applied.
     pub fn is_unknown(&self) -> bool {
         self.status == StatusCode::GATEWAY_TIMEOUT

@@ -2,7 +2,7 @@
 //!
 //! Invariant: the operations on one key run one at a time, in their order. After one that its client may
 //! repeat, or that may still take effect, the later ones do not run, since they would overtake it. Nor does a
-//! write after a get for which the response had no room, since it would discard a value that nobody has.
+//! write after a get that could not return its value, since it would discard a value that nobody has.
 
 use super::operation::{BatchOperation, WriteEffect};
 use super::pace::{KEYS_MAX, Pace};
@@ -20,6 +20,9 @@ use futures_util::{StreamExt, stream};
 use std::collections::BTreeMap;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
+
+/// The failures of a get that leave an existing value unread.
+const UNREAD_CAUSES: [Cause; 2] = [Cause::Limit, Cause::DataLost];
 
 /// The state that the keys of a batch share.
 struct IndependentBatch<'a> {
@@ -68,11 +71,9 @@ impl IndependentBatch<'_> {
                     "not attempted, since operation {index} on the same key did not finish; nothing was changed"
                 ))),
                 // It has the status of the get, so that no client repeats it without that get.
-                (None, Some(index), Some(_)) => Err(Problem::new(
-                    Cause::Limit,
-                    format!(
-                        "not attempted, since the response had no room for operation {index} on the same key"
-                    ),
+                (None, Some((index, cause)), Some(_)) => Err(Problem::new(
+                    cause,
+                    format!("not attempted, since operation {index} could not return the key's value"),
                 )),
                 (None, None, Some(change)) => {
                     last_read = None;
@@ -83,8 +84,10 @@ impl IndependentBatch<'_> {
             if let Err(problem) = outcome {
                 if problem.is_temporary() || problem.is_unknown() {
                     unfinished.get_or_insert(operation.index);
-                } else if operation.change.is_none() && self.results.check_room().is_err() {
-                    unread.get_or_insert(operation.index);
+                } else if operation.change.is_none()
+                    && let Some(cause) = UNREAD_CAUSES.into_iter().find(|cause| problem.has_cause(*cause))
+                {
+                    unread.get_or_insert((operation.index, cause));
                 }
                 self.results.set(operation.index, problem.into());
             }

@@ -10,7 +10,7 @@ use crate::http::buffers::Buffers;
 use crate::http::problem::Problem;
 use crate::store::Scope;
 use crate::store::fake::{self, FakeNode, reply};
-use anser_model::types::operation::{Command, Condition, Reply, Revision, TransactionCommand};
+use anser_model::types::operation::{Command, Condition, Rejection, Reply, Revision, TransactionCommand};
 use anser_model::types::pages::PAGE_KEY_PREFIX;
 use anser_model::{Dot, DotAuthor, InstanceId, KeyspaceId, Level, NodeId, RequestId, RingVersion};
 use anser_proto::Body;
@@ -18,6 +18,7 @@ use anser_proto::client::{
     ClientRequest, Failure, GetReceipt, GetReply, Outcome, PutReceipt, PutReply, ShownVersion,
 };
 use anser_proto::consensus::register::ExecuteReply;
+use anser_proto::objection::Objection;
 use axum::body::to_bytes;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -256,6 +257,20 @@ fn write_does_not_discard_a_value_that_the_response_has_no_room_for() {
         let operations = [get("large"), get("large"), get("large"), get("large"), put("large"), put("k")];
         assert_eq!(gateway.statuses(operations).await, [200, 200, 400, 400, 400, 200]);
     });
+}
+
+#[test]
+fn write_does_not_discard_a_value_that_is_too_large_to_read_or_has_lost_a_page() {
+    let too_large = Objection::Unreadable(Rejection::ReplyTooLarge);
+    for (objection, status) in [(too_large, 400), (Objection::LostPage, 500)] {
+        let refuse_gets = move |request: &ClientRequest| match request {
+            ClientRequest::Get(_) => reply(Outcome::Failed(objection.clone().into())),
+            other => coordinator(other),
+        };
+        with_coordinator(Mode::Available, refuse_gets, async |gateway| {
+            assert_eq!(gateway.statuses([get("jobs"), put("jobs"), put("k")]).await, [status, status, 200]);
+        });
+    }
 }
 
 #[test]
