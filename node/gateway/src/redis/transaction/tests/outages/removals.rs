@@ -14,7 +14,7 @@ use crate::redis::session::removals::Sequel;
 use crate::redis::session::workers::WorkerScope;
 use crate::store::fake;
 use anser_model::KeyspaceId;
-use anser_proto::client::Failure;
+use anser_proto::client::{ClientRequest, Failure};
 use anser_proto::consensus::register::ExecuteRequest;
 use anser_proto::objection::Objection;
 use anser_resp::Frame;
@@ -294,7 +294,7 @@ fn only_a_due_job_of_sidekiq_outlasts_its_client() {
 
 #[test]
 fn due_job_stays_protected_after_a_long_wait_behind_an_abandoned_push() {
-    run(async |poller, producer, outage| {
+    run(async |poller, producer, _| {
         poller.run("ZADD schedule 1 due").await;
         producer.fake.are_replicas_up.set(true);
         producer.fake.round_time.set(Duration::from_secs(7));
@@ -303,11 +303,16 @@ fn due_job_stays_protected_after_a_long_wait_behind_an_abandoned_push() {
         producer.stream.shutdown().await.unwrap();
         producer.fake.round_time.set(Duration::ZERO);
         poller.exec(["ZREM schedule due", "ZREM retry due"].map(request)).await;
-        outage.begin(Onset::LostRequest, 40);
+        let removed = Instant::now();
+        poller.fake.batches.take();
         send(poller, &with_sidekiq_job("LPUSH queue:a")).await;
-        sleep(Duration::from_secs(15)).await;
-        poller.stream.shutdown().await.unwrap();
-        assert_eq!(remaining_output(poller).await, ":2\r\n");
+        assert!(!poller.read().await.is_error());
+        assert!(removed.elapsed() > Duration::from_secs(2), "{:?}", removed.elapsed());
+        let is_move = |request: &ClientRequest| match request {
+            ClientRequest::Execute(execute) => execute.request.is_move(),
+            _ => false,
+        };
+        assert!(poller.fake.batches.take().concat().iter().any(is_move));
     });
 }
 
