@@ -1,5 +1,6 @@
 //! The state shared by the disk threads: the trees, the manifest and the bookkeeping of log segments.
 
+mod commit_meter;
 mod opening;
 mod protection;
 mod replacement;
@@ -24,6 +25,7 @@ use anser_storage::store::protection::LogProtection;
 use anser_storage::store::recovery::Unflushed;
 use anser_storage::store::{Manifest, Segments, StoreError, TreeStore as _};
 use anser_storage::volume::VolumeChange;
+use commit_meter::CommitMeter;
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -40,6 +42,7 @@ pub(super) struct Store {
     pub config: DiskConfig,
     /// The bytes appended to the log since the store was opened.
     pub logged_bytes: AtomicU64,
+    pub commit_meter: CommitMeter,
     dir: PathBuf,
     store_dir: PathBuf,
 

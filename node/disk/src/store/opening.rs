@@ -1,6 +1,7 @@
 //! Opens a store. A protected log is recovered. Any other is replayed and checked against the witness.
 
 use super::Store;
+use super::commit_meter::CommitMeter;
 use crate::config::DiskConfig;
 use crate::directory::Directory;
 use crate::log_recovery::{PROTECTION_LOST, ProtectedLog};
@@ -145,6 +146,7 @@ impl Store {
         let next_table = opened.manifest.next_table.max(trees.tables.volumes.index().next_table_min());
         let tables = opened.manifest.tables.clone();
         let store = Store {
+            commit_meter: CommitMeter::register(),
             port,
             live: RwLock::default(),
             next_table: AtomicU64::new(next_table),

@@ -151,7 +151,7 @@ fn commit(
         let ends = protection.as_ref().map(|protection| protection.durable().clone());
         let saves = group.stale.iter().map(StalePieces::replaced_in).collect();
         group.written = Some(WrittenGroup { began, segment, pieces, ends, saves });
-        metrics::histogram!("anser_commit_batch").record(f64::from(group.records));
+        store.commit_meter.records.record(f64::from(group.records));
     }
     if group.raises_format && protection.is_none() && store.may_protect_log() {
         // A segment has pieces of only one version.
@@ -320,8 +320,8 @@ fn write(
         None => writer.append(&store.trees, &group.content)?,
     };
     store.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
-    metrics::counter!("anser_user_bytes_total").increment(group.record_bytes);
-    metrics::counter!("anser_log_bytes_total").increment(bytes);
+    store.commit_meter.user_bytes.increment(group.record_bytes);
+    store.commit_meter.log_bytes.increment(bytes);
     let mut segments = store.segments();
     let known = segments.entry(writer.segment());
     known.bytes += bytes;

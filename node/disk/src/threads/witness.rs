@@ -82,7 +82,7 @@ fn complete(store: &Store, groups: Vec<SyncedGroup>) -> Result<(), StoreError> {
         if let Some(written) = group.written {
             let ended = Instant::now();
             store.port.commit_times.end(ended);
-            metrics::histogram!("anser_commit_seconds").record((ended - written.began).as_secs_f64());
+            store.commit_meter.seconds.record((ended - written.began).as_secs_f64());
         }
         for (origin, feedback) in group.answers {
             store.port.feed(origin, feedback);
