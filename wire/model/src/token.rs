@@ -20,6 +20,7 @@
 //! no client writes the rendered value back as a string.
 
 mod revision;
+mod sealing;
 
 pub use revision::RevisionToken;
 
@@ -33,6 +34,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use sealing::MacInput;
 use smallvec::SmallVec;
 
 /// Maximum length of a token's text, in bytes. It allows thousands of dot authors, where tens are already
@@ -42,11 +44,9 @@ const VERSION: u8 = 1;
 /// Version 1 followed by [`TokenClocks`].
 const VERSION_WITH_CLOCKS: u8 = 2;
 const VERSION_READ_ONLY: u8 = 4;
-const MAC_BYTES: usize = 16;
 const HASH_BYTES: usize = 8;
-/// Most tokens have fewer request IDs and a shorter MAC input, and need no allocation for them.
+/// Most tokens have fewer request IDs, and need no allocation for them.
 const INLINE_HASHES: usize = 16;
-const INLINE_INPUT_BYTES: usize = 512;
 
 /// The versions of a key that a client has seen.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,9 +141,9 @@ impl Token {
     pub fn seal(&self, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
         if self.is_read_only {
             let newest = self.clocks.unwrap_or_default().newest.0.to_le_bytes();
-            return seal([&[VERSION_READ_ONLY][..], &newest].concat(), mac_key, keyspace, key);
+            return MacInput::of(VERSION_READ_ONLY, keyspace, key, &newest).seal(mac_key);
         }
-        seal(encode(&self.context, &self.rids, self.clocks), mac_key, keyspace, key)
+        encode(&self.context, &self.rids, self.clocks, keyspace, key).seal(mac_key)
     }
 
     /// Seals [`Token::of_read`]. It copies nothing from the state of a plain value.
@@ -157,7 +157,7 @@ impl Token {
         if state.has_cells() {
             return Token::of_read(state, now_ms).seal(mac_key, keyspace, key);
         }
-        seal(encode(state.context(), &request_ids(state), Some(clocks(state))), mac_key, keyspace, key)
+        encode(state.context(), &request_ids(state), Some(clocks(state)), keyspace, key).seal(mac_key)
     }
 
     /// Verifies and decodes a token that was sealed with any of `mac_keys`.
@@ -196,8 +196,10 @@ impl Token {
 }
 
 /// The hashes of a state's live and superseded request IDs, in order.
+#[inline]
 fn request_ids(state: &KeyState) -> SmallVec<[u64; INLINE_HASHES]> {
-    let mut rids: SmallVec<_> = state.superseded().iter().map(|(hash, _)| *hash).collect();
+    let mut rids = SmallVec::with_capacity(state.superseded().len() + state.live().len());
+    rids.extend(state.superseded().iter().map(|(hash, _)| *hash));
     for hash in state.live().iter().map(|(rid, _)| rid.hash64()) {
         if let Err(position) = rids.binary_search(&hash) {
             rids.insert(position, hash);
@@ -210,30 +212,28 @@ fn clocks(state: &KeyState) -> TokenClocks {
     TokenClocks { newest: state.newest(), watermark: state.swept() }
 }
 
-/// The version and the content of a token that is not read-only, with room for its MAC.
-fn encode(context: &Context, rids: &[u64], clocks: Option<TokenClocks>) -> Vec<u8> {
-    let mut bytes =
-        Vec::with_capacity(1 + 3 + 34 * context.len() + 3 + HASH_BYTES * rids.len() + 18 + MAC_BYTES);
-    bytes.push(if clocks.is_some() { VERSION_WITH_CLOCKS } else { VERSION });
-    context.encode_into(&mut bytes);
-    put_length(&mut bytes, rids.len());
+/// The content of a token that is not read-only.
+fn encode(
+    context: &Context,
+    rids: &[u64],
+    clocks: Option<TokenClocks>,
+    keyspace: KeyspaceId,
+    key: &Key,
+) -> MacInput {
+    let version = if clocks.is_some() { VERSION_WITH_CLOCKS } else { VERSION };
+    let content_bytes = 3 + 34 * context.len() + 3 + HASH_BYTES * rids.len() + 18;
+    let mut input = MacInput::new(version, keyspace, key, content_bytes);
+    let bytes = input.buffer();
+    context.encode_into(bytes);
+    put_length(bytes, rids.len());
     for hash in rids {
         bytes.extend_from_slice(&hash.to_le_bytes());
     }
     if let Some(TokenClocks { newest, watermark }) = clocks {
         bytes.extend_from_slice(&newest.0.to_le_bytes());
-        put_varint(&mut bytes, newest.0.saturating_sub(watermark.0));
+        put_varint(bytes, newest.0.saturating_sub(watermark.0));
     }
-    bytes
-}
-
-/// Appends the MAC to a token's version and content, and encodes the result as text.
-fn seal(mut bytes: Vec<u8>, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
-    if let Some((version, content)) = bytes.split_first() {
-        let mac = mac(mac_key, *version, keyspace, key, content);
-        bytes.extend_from_slice(&mac);
-    }
-    URL_SAFE_NO_PAD.encode(&bytes)
+    input
 }
 
 /// Verifies a token's MAC, then decodes its version and content with `read`.
@@ -247,17 +247,9 @@ fn unseal<T>(
     if text.len() > TOKEN_TEXT_BYTES_MAX {
         return Err(BadToken::Malformed);
     }
-    let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| BadToken::Malformed)?;
-    let (version, rest) = bytes.split_first().ok_or(BadToken::Malformed)?;
-    if ![VERSION, VERSION_WITH_CLOCKS, revision::VERSION, VERSION_READ_ONLY].contains(version) {
-        return Err(BadToken::UnknownVersion(*version));
-    }
-    let (content, sealed) = rest.split_last_chunk::<MAC_BYTES>().ok_or(BadToken::Malformed)?;
-    let ours = |mac_key| same_mac(&mac(mac_key, *version, keyspace, key, content), sealed);
-    if !mac_keys.iter().any(ours) {
-        return Err(BadToken::Forged);
-    }
-    read(*version, content).ok_or(BadToken::Malformed)
+    let versions = [VERSION, VERSION_WITH_CLOCKS, revision::VERSION, VERSION_READ_ONLY];
+    let input = MacInput::open(text, mac_keys, keyspace, key, &versions)?;
+    read(input.version(), input.content()).ok_or(BadToken::Malformed)
 }
 
 fn read(version: u8, content: &[u8]) -> Option<Token> {
@@ -284,27 +276,6 @@ fn read_clocks(reader: &mut ByteReader<'_>) -> Option<TokenClocks> {
     let newest = reader.u64()?;
     let watermark = newest.checked_sub(reader.canonical_varint()?)?;
     Some(TokenClocks { newest: Hlc(newest), watermark: Hlc(watermark) })
-}
-
-fn mac(mac_key: &[u8; 32], version: u8, keyspace: KeyspaceId, key: &Key, content: &[u8]) -> [u8; MAC_BYTES] {
-    let key = key.as_bytes();
-    // A key has at most 16 KiB, so its length fits.
-    let key_length = u32::try_from(key.len()).unwrap_or(u32::MAX);
-    // One call is cheaper than a hasher's updates.
-    let mut input = SmallVec::<[u8; INLINE_INPUT_BYTES]>::new();
-    input.push(version);
-    input.extend_from_slice(&keyspace.0.to_le_bytes());
-    input.extend_from_slice(&key_length.to_le_bytes());
-    input.extend_from_slice(key);
-    input.extend_from_slice(content);
-    let hash = blake3::keyed_hash(mac_key, &input);
-    *hash.as_bytes().first_chunk().unwrap_or_else(|| unreachable!("a hash is longer than a MAC"))
-}
-
-/// Compares in constant time.
-fn same_mac(a: &[u8; MAC_BYTES], b: &[u8; MAC_BYTES]) -> bool {
-    let differences = a.iter().zip(b).fold(0, |seen, (a, b)| core::hint::black_box(seen | (a ^ b)));
-    differences == 0
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ pub fn position_of(
 }
 
 /// Like [`position_of`], for a key or its group.
+#[inline]
 pub(super) fn position_of_bytes(
     seed: u64,
     partitions: u16,
@@ -45,6 +46,7 @@ pub(super) fn position_of_bytes(
     (PartitionId(u16::try_from(partition).unwrap_or(0)), KeyPosition(u32::try_from(within).unwrap_or(0)))
 }
 
+#[inline]
 fn key_hash(seed: u64, keyspace: KeyspaceId, key: &[u8]) -> u64 {
     let prefix = keyspace.0.to_le_bytes();
     let mut buffer = [0; 4 + SHORT_KEY_BYTES];

@@ -5,12 +5,12 @@
 //! version 3 | revision 8, unless the key was absent | 1, if the token is read-only | MAC 16
 //! ```
 
-use super::{BadToken, MAC_BYTES, seal, unseal};
+use super::sealing::{MAC_BYTES, MacInput};
+use super::{BadToken, unseal};
 use crate::id::KeyspaceId;
 use crate::key::Key;
 use crate::types::operation::{Condition, Revision};
 use alloc::string::String;
-use alloc::vec;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
@@ -24,14 +24,14 @@ pub struct RevisionToken(pub Option<Revision>);
 impl RevisionToken {
     /// Encodes the token as text, authenticated with `mac_key`.
     pub fn seal(self, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
-        let mut bytes = vec![VERSION];
-        bytes.extend(self.0.iter().flat_map(|revision| revision.0.to_le_bytes()));
-        seal(bytes, mac_key, keyspace, key)
+        let content = self.0.map(|revision| revision.0.to_le_bytes());
+        MacInput::of(VERSION, keyspace, key, content.as_slice().as_flattened()).seal(mac_key)
     }
 
     /// The token of a read that returned the rendering of a collection. [`RevisionToken::open`] refuses it.
     pub fn seal_read_only(revision: Revision, mac_key: &[u8; 32], keyspace: KeyspaceId, key: &Key) -> String {
-        seal([&[VERSION][..], &revision.0.to_le_bytes(), &[READ_ONLY]].concat(), mac_key, keyspace, key)
+        let content = [&revision.0.to_le_bytes()[..], &[READ_ONLY]].concat();
+        MacInput::of(VERSION, keyspace, key, &content).seal(mac_key)
     }
 
     /// Verifies and decodes a token that was sealed with any of `mac_keys`.

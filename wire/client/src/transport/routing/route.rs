@@ -213,8 +213,10 @@ fn candidates(
 
 impl Candidate {
     /// The sort key; lower is tried sooner.
-    fn rank(&self) -> (bool, bool, bool, bool, bool) {
-        (self.failures > 0, !self.home, self.is_overdue, !self.replica, self.is_paused)
+    fn rank(&self) -> u8 {
+        // The most serious comes first. One number compares much faster than a tuple.
+        let drawbacks = [self.failures > 0, !self.home, self.is_overdue, !self.replica, self.is_paused];
+        drawbacks.into_iter().fold(0, |rank, drawback| rank << 1 | u8::from(drawback))
     }
 }
 
