@@ -59,7 +59,7 @@ impl<'a> Burial<'a> {
         let Verdict::Committed { answers, .. } = verdict else { return Err(unexpected_reply()) };
         let frames = answers.into_iter().zip(&self.commands).map(|(answer, (_, render))| match answer {
             ItemAnswer::Reply(reply) => render.frame(reply),
-            ItemAnswer::Frame(frame) => frame,
+            other => other.into_frame(),
         });
         Ok(Frame::Array(frames.collect()))
     }

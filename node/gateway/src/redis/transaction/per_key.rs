@@ -1,9 +1,11 @@
 //! Divides the items of a block into one plan per key, and joins the answers of those plans.
 //!
-//! Invariant (I-64): a key's items either all have their replies, or all have the same error.
+//! Invariant (I-64): a key's items either all have their replies, or all have the same error. The exception
+//! is a [`partial`] share.
 
 mod concurrent;
 mod final_transaction;
+mod partial;
 mod phases;
 mod pledge;
 mod progress;
@@ -270,6 +272,7 @@ impl<'a> Shares<'a> {
     fn next_reply(&self, key: &Key, all: &mut [Answers]) -> Result<Reply, StoreError> {
         match self.next_answer(Some(key.clone()), all)? {
             ItemAnswer::Reply(reply) => Ok(reply),
+            ItemAnswer::Withheld(error) => Err(*error),
             ItemAnswer::Frame(_) => Err(unexpected_reply()),
         }
     }

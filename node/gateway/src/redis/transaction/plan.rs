@@ -78,6 +78,8 @@ impl Item {
 pub(super) enum ItemAnswer {
     Reply(Reply),
     Frame(Frame),
+    /// The item has not run, although others on its key have.
+    Withheld(Box<StoreError>),
 }
 
 impl ItemAnswer {
@@ -86,6 +88,7 @@ impl ItemAnswer {
         match self {
             ItemAnswer::Reply(reply) => reply.memory_bytes(),
             ItemAnswer::Frame(frame) => frame_bytes(frame),
+            ItemAnswer::Withheld(error) => frame_bytes(&error.frame()),
         }
     }
 
@@ -93,6 +96,7 @@ impl ItemAnswer {
     pub(super) fn into_frame(self) -> Frame {
         match self {
             ItemAnswer::Frame(frame) => frame,
+            ItemAnswer::Withheld(error) => error.frame(),
             ItemAnswer::Reply(_) => unexpected_reply().frame(),
         }
     }

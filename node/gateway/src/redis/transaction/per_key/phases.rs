@@ -6,13 +6,14 @@
 //! [`pledge`](super::pledge).
 //!
 //! Invariant (I-410): two keys that each [push and destroy](WritePhase::pushes_and_destroys) never run per
-//! key.
+//! key, except as [`partial`](super::partial) shares.
 //!
 //! Invariant (I-333): the refusal of a write withholds all later phases. Under a pledge, the keys that only
 //! gain data run nevertheless, and a refused removal withholds nothing.
 
 use super::concurrent::Terms;
 use super::final_transaction;
+use super::partial::PartialShare;
 use super::progress::{FailureKind, Progress};
 use super::series::{self, Series};
 use super::{Answers, Pending, Share, Shares};
@@ -22,7 +23,7 @@ use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
 use crate::redis::transaction::write_order::{WriteOrder, WritePhase, may_move_data};
 use crate::store::StoreError;
 use anser_resp::Frame;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
 use tokio::time::Instant;
 
@@ -46,6 +47,10 @@ pub(super) struct Phases<'a> {
     is_pledged: bool,
     /// The error of the shares in the remaining phases, which do not run.
     withheld: Option<StoreError>,
+    /// Whether a series has failed after its first commit.
+    has_lost_locks: bool,
+    /// The shares that it has refused, but whose pushes still run, by their positions.
+    partial: BTreeMap<usize, PartialShare<'a>>,
 }
 
 impl<'a> Phases<'a> {
@@ -65,6 +70,8 @@ impl<'a> Phases<'a> {
             is_bulk_load: false,
             is_pledged: false,
             withheld: None,
+            has_lost_locks: false,
+            partial: BTreeMap::new(),
         }
     }
 
@@ -74,18 +81,25 @@ impl<'a> Phases<'a> {
             return self.progress.finish(self.answers);
         }
         for phase in WritePhase::ALL {
-            if self.pending(|own| own == phase).next().is_none() {
-                continue;
-            }
-            let is_ordered = self.order == WriteOrder::QueuesLast && self.withheld.is_none();
-            if is_ordered && Box::pin(self.prepare(phase)).await.is_break() {
+            if self.pending(|own| own == phase).next().is_some() && self.run_phase(phase).await?.is_break() {
                 break;
             }
-            if self.run(phase).await?.is_break() {
-                break;
+            if phase >= WritePhase::QueueRewrites && !self.partial.is_empty() {
+                Box::pin(self.run_partial_shares()).await?;
             }
         }
         self.progress.finish(self.answers)
+    }
+
+    /// Breaks if the block has ended.
+    async fn run_phase(&mut self, phase: WritePhase) -> Result<ControlFlow<()>, Frame> {
+        // A final transaction would push before the partial shares, which may hold the jobs.
+        let is_ordered =
+            self.order == WriteOrder::QueuesLast && self.withheld.is_none() && self.partial.is_empty();
+        if is_ordered && Box::pin(self.prepare(phase)).await.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+        self.run(phase).await
     }
 
     /// Whether the keys that have not run may move data. A watched key is the only key of its block.
@@ -217,12 +231,37 @@ impl<'a> Phases<'a> {
             return self.fail(failure);
         }
         self.is_pledged = true;
+        self.has_lost_locks = true;
         // Workers may have seen a push, and have written these keys since.
         let destroys = |phase: WritePhase| phase.only_removes() || phase.pushes_and_destroys();
-        for (_, place) in pending(self.shares, &self.phases, &mut self.answers, destroys) {
-            *place = Some(Err(self.progress.record_failure(failure.clone(), FailureKind::Refusal)));
+        let all = self.shares.shares.iter().zip(&mut self.answers).zip(&self.phases);
+        for (position, ((share, place), phase)) in all.enumerate() {
+            if place.is_some() || !destroys(*phase) {
+                continue;
+            }
+            let refusal = self.progress.record_failure(failure.clone(), FailureKind::Refusal);
+            *place = Some(Err(refusal.clone()));
+            self.partial.extend(PartialShare::of(share, refusal).map(|partial| (position, partial)));
         }
         ControlFlow::Continue(())
+    }
+
+    /// Commits the pushes of the partial shares.
+    async fn run_partial_shares(&mut self) -> Result<(), Frame> {
+        let session = self.shares.session;
+        self.release_refused_keys();
+        let mut places = Vec::from_iter(self.partial.values().map(|_| None));
+        let due = self.partial.values().map(|partial| &partial.pushes).zip(&mut places).collect();
+        let terms = Terms::Pledged { keeps_verdicts: true };
+        session.has_patient_block.set(true);
+        let flow = self.shares.commit_phase(due, terms, self.progress, &mut self.deadline).await;
+        session.has_patient_block.set(false);
+        for ((position, partial), of_pushes) in std::mem::take(&mut self.partial).into_iter().zip(places) {
+            if let Some((place, of_pushes)) = self.answers.get_mut(position).zip(of_pushes) {
+                *place = Some(partial.complete(of_pushes));
+            }
+        }
+        flow.map(|_| ())
     }
 
     /// Gives the remaining keys that only lose data an error. The pledged additions still run.
@@ -264,9 +303,10 @@ impl<'a> Phases<'a> {
 
     /// Lets later writes use the keys that have failed without effect, while the additions may still wait.
     fn release_refused_keys(&self) {
-        for (share, answers) in self.shares.shares.iter().zip(&self.answers) {
+        for (position, (share, answers)) in self.shares.shares.iter().zip(&self.answers).enumerate() {
             if let (Some(key), Some(Err(error))) = (&share.key, answers)
                 && !error.is_unknown()
+                && !self.partial.contains_key(&position)
             {
                 self.shares.session.finish_writes(key);
             }
@@ -303,10 +343,15 @@ impl<'a> Phases<'a> {
 
     /// The refusal of a write on which later phases may depend. No addition depends on a removal.
     fn refused_write(&self) -> Option<&StoreError> {
-        let matters =
-            |share: &Share| if self.is_pledged { share.key_items().may_add() } else { share.may_write() };
-        let results = self.shares.shares.iter().zip(&self.answers);
-        results.filter(|(share, _)| matters(share)).find_map(|(_, answers)| answers.as_ref()?.as_ref().err())
+        let matters = |share: &Share, phase: WritePhase| match self.is_pledged {
+            // The series has refused such a share, although no write of it has failed.
+            true if self.has_lost_locks && phase.pushes_and_destroys() => false,
+            true => share.key_items().may_add(),
+            false => share.may_write(),
+        };
+        let all = self.shares.shares.iter().zip(&self.phases).zip(&self.answers);
+        let mut relevant = all.filter(|((share, phase), _)| matters(share, **phase));
+        relevant.find_map(|(_, answers)| answers.as_ref()?.as_ref().err())
     }
 }
 

@@ -95,22 +95,97 @@ fn limit_in_the_evaluation_of_the_last_transaction_discards_the_first() {
     });
 }
 
-#[test]
-fn transaction_that_fails_after_the_first_commit_removes_nothing_and_the_pushes_follow() {
+/// The second transaction of a series has lost its locks when it commits.
+fn lose_second_commit() -> impl FnMut(&ExecuteRequest) -> Option<Fault> {
     let mut commits = 0;
-    let fault = move |execute: &ExecuteRequest| {
+    move |execute| {
         commits += usize::from(is_commit(execute));
         (is_commit(execute) && commits == 2).then_some(Fault::LostLock)
-    };
-    run_with_faults(fault, async |[mut client, ..], _| {
+    }
+}
+
+#[test]
+fn transaction_that_fails_after_the_first_commit_removes_nothing_and_the_pushes_follow() {
+    run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
         client.run("RPUSH second old").await;
         client.run("SET source job").await;
         let commands = replacements().into_iter().chain(["DEL source", "RPUSH list job"].map(request));
         let Frame::Array(replies) = client.exec(commands).await else { panic!("it has no single replies") };
         let errors = Vec::from_iter(replies.iter().map(Frame::is_error));
-        assert_eq!(errors, [false, false, true, true, true, false]);
-        assert_eq!(lengths(&mut client).await, [2, 1].map(Frame::Integer));
+        assert_eq!(errors, [false, false, true, false, true, false]);
+        assert_eq!(lengths(&mut client).await, [2, 3].map(Frame::Integer));
+        assert_eq!(client.run("LINDEX second 0").await, Frame::bulk("old"));
         assert_eq!(client.run("EXISTS source list").await, Frame::Integer(2));
+    });
+}
+
+#[test]
+fn job_that_the_first_commit_has_removed_reaches_a_queue_that_the_block_also_trims() {
+    let cases = [
+        ("RPUSH target old", ["LPUSH target moved", "LTRIM target 0 0"], "LLEN target", [false, true]),
+        ("ZADD target 1 old", ["ZREM target old", "ZADD target 2 moved"], "ZCARD target", [true, false]),
+        ("XADD target * a 1", ["XADD target MAXLEN 1 * a 2", "XLEN target"], "XLEN target", [false, true]),
+    ];
+    for (fill, rewrite, count, errors) in cases {
+        run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
+            client.run("RPUSH first moved").await;
+            client.run(fill).await;
+            let reply = client.exec(replacements().into_iter().chain(rewrite.map(request))).await;
+            let Frame::Array(replies) = reply else { panic!("it has no single replies") };
+            assert_eq!(Vec::from_iter(replies.iter().skip(4).map(Frame::is_error)), errors, "{rewrite:?}");
+            assert_eq!(client.run("LINDEX first 0").await, Frame::bulk("job"));
+            assert_eq!(client.run(count).await, Frame::Integer(2), "{rewrite:?}");
+        });
+    }
+}
+
+#[test]
+fn push_after_a_withheld_delete_does_not_expire_with_the_old_queue() {
+    run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
+        client.run("RPUSH second old").await;
+        client.run("EXPIRE second 1000").await;
+        client.exec(replacements()).await;
+        assert_eq!(lengths(&mut client).await, [2, 3].map(Frame::Integer));
+        assert_eq!(client.run("TTL second").await, Frame::Integer(-1));
+    });
+}
+
+#[test]
+fn job_in_a_replaced_list_precedes_its_id_and_a_replaced_hash_is_still_written() {
+    let mut lose_commit = lose_second_commit();
+    let mut has_failed = false;
+    let mut has_job = false;
+    let fault = move |execute: &ExecuteRequest| {
+        if has_failed && execute.request.adds_data() {
+            has_job |= execute.key.as_bytes() == "second";
+            assert!(has_job || execute.key.as_bytes() != "ids", "the ID precedes its job");
+        }
+        lose_commit(execute).inspect(|_| has_failed = true)
+    };
+    run_with_faults(fault, async |[mut client, ..], _| {
+        client.run("HSET hash old 1").await;
+        let mut commands = Vec::new();
+        // The first commit has only one of these strings, so the other one and the hash run per key.
+        for key in ["one", "two"] {
+            client.run(&format!("SET {key} old")).await;
+            commands.push(request(&format!("SET {key} {}", "x".repeat(9 << 20))));
+        }
+        commands.extend(["DEL hash", "HSET hash new 1", "RPUSH ids second"].map(request));
+        client.exec(commands.into_iter().chain(replacements())).await;
+        assert_eq!(client.run("LLEN ids").await, Frame::Integer(1));
+        assert_eq!(client.run("HEXISTS hash new").await, Frame::Integer(1));
+    });
+}
+
+#[test]
+fn key_with_a_script_and_a_push_gets_only_the_push_after_lost_locks() {
+    run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
+        // Virtual time would jump to the next timeout whenever a script runs on its thread.
+        tokio::time::resume();
+        client.run("RPUSH target old").await;
+        let rewrite = [eval("return redis.call('DEL', KEYS[1])", "1 target"), request("RPUSH target new")];
+        client.exec(replacements().into_iter().chain(rewrite)).await;
+        assert_eq!(client.run("LLEN target").await, Frame::Integer(2));
     });
 }
 
