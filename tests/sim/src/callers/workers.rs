@@ -16,7 +16,7 @@ pub(super) async fn work(wiring: &RefCell<Wiring>, keys: &[Key], stages: Vec<Vec
 }
 
 async fn run(wiring: &RefCell<Wiring>, key: Key, intent: QueueIntent) {
-    let QueueIntent { queue, command, timeout_us, is_move, is_abandoned, lost_replies, ahead_ms: _ } = intent;
+    let QueueIntent { queue, command, timeout_us, is_move, is_abandoned, lost_replies, .. } = intent;
     let began = wiring.borrow().at;
     let asking = Asking { has_client: !is_abandoned, is_move, lost_replies };
     let part = Part { key, commands: vec![command] };

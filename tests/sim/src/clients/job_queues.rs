@@ -68,6 +68,7 @@ impl QueueIntent {
             is_abandoned: false,
             lost_replies: 0,
             ahead_ms: 0,
+            delay_us: 0,
         }
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct QueueIntent {
     pub lost_replies: u64,
     /// If not zero, the SDK's first timestamp is this far ahead, and the answer to it is lost.
     pub ahead_ms: u64,
+    /// The least time for which the SDK's first attempt stays in transit.
+    pub delay_us: u64,
 }
 
 /// The end of a request on a queue.

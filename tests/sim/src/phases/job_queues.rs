@@ -35,6 +35,15 @@ const IN_FLIGHT_ELEMENTS: usize = 8;
 const END_US: u64 = 60 * SECOND;
 /// The number of pushes that must fail while no majority has space.
 const REFUSED_PUSHES: usize = 3;
+/// The share of runs, per million, in which only a part of the disks regains its space at first.
+const PARTIAL_RECOVERIES: u64 = 500_000;
+/// The sync of such a disk takes this much longer, so that its replica votes last.
+const LATE_VOTE_US: u64 = 20 * MS;
+/// The share of runs, per million, in which a misdated attempt arrives just at its time.
+const LATE_ATTEMPTS: u64 = 200_000;
+/// That time, which suffices to drop a reply. The key gets a proposal after each pause.
+const LATE_ATTEMPT_MS: u64 = 9_000;
+const PROPOSAL_PAUSE_MS: u64 = 500;
 /// The elements of one pop that drains a queue, and the greatest number of such pops.
 const DRAINED_PER_POP: u64 = 100;
 const DRAINING_POPS_MAX: usize = 100;
@@ -81,6 +90,9 @@ pub(super) fn check_queues(world: &mut World) {
         check_dead_receiver(world, rng);
     }
     check_fast_clock(world, rng);
+    if rng.chance(LATE_ATTEMPTS) {
+        check_late_attempt(world, rng);
+    }
     for queue in 0..QUEUES {
         for result in drain(world, queue) {
             let checked = registers_make_progress::check_request(&"a pop", result.as_ref().err());
@@ -143,8 +155,20 @@ fn check_low_space(world: &mut World, rng: &mut SimRng) {
     }
 
     // A proposer trusts a report for a second.
+    let old_report_us = SECOND + 100 * MS;
+    if rng.chance(PARTIAL_RECOVERIES) {
+        let recovered = &replicas[minority..majority];
+        let delay_syncs = |world: &mut World, delay_us| {
+            recovered.iter().for_each(|n| world.cluster.nodes[*n].disk.sync_delay_us = delay_us);
+        };
+        set_space(world, recovered, DiskSpace::default());
+        world.run_for(old_report_us);
+        delay_syncs(world, LATE_VOTE_US);
+        succeed(world, "a push after an old report", minority, push(rng));
+        delay_syncs(world, 0);
+    }
     set_space(world, &replicas, DiskSpace::default());
-    world.run_for(SECOND + 100 * MS);
+    world.run_for(old_report_us);
     succeed(world, "a push", 0, push(rng));
 }
 
@@ -172,6 +196,24 @@ fn check_fast_clock(world: &mut World, rng: &mut SimRng) {
     let result = result.and_then(|_| run_within_own_timeout(world, QueueIntent::pop(HUGE_QUEUE, 1)));
     let checked = registers_make_progress::check_request(&"a pop after a fast clock", result.as_ref().err());
     world.cluster.recorder.verify(Invariant::RegistersMakeProgress, checked);
+}
+
+/// The first attempt of a pop is dated in the future, and stays in transit until then. A retry has popped
+/// long before. `requests_apply_once` fails if the first attempt pops too.
+fn check_late_attempt(world: &mut World, rng: &mut SimRng) {
+    let push = |rng: &mut SimRng| QueueIntent::push(HUGE_QUEUE, &[SMALL_BYTES], rng);
+    let pop = QueueIntent::pop(HUGE_QUEUE, 1);
+    let mut intents =
+        vec![push(rng), QueueIntent { ahead_ms: LATE_ATTEMPT_MS, delay_us: LATE_ATTEMPT_MS * MS, ..pop }];
+    intents.extend((0..LATE_ATTEMPT_MS / PROPOSAL_PAUSE_MS).map(|_| push(rng)));
+    for intent in intents {
+        let checked = registers_make_progress::check_request(
+            &"a request beside a late attempt",
+            run(world, intent).as_ref().err(),
+        );
+        world.cluster.recorder.verify(Invariant::RegistersMakeProgress, checked);
+        world.run_for(PROPOSAL_PAUSE_MS * MS);
+    }
 }
 
 fn set_space(world: &mut World, nodes: &[usize], disk_space: DiskSpace) {

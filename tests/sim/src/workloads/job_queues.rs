@@ -50,7 +50,7 @@ pub(super) fn begin(env: &mut Env<'_>) -> Option<DeliveryPlan> {
         bytes: intent.command.payload_bytes(),
         timeout_us: intent.timeout_us,
         candidates: registers::proposers(env, slot),
-        delay_us: if is_delayed { env.client.rng.wait(DELAY_US) } else { 0 },
+        delay_us: intent.delay_us + if is_delayed { env.client.rng.wait(DELAY_US) } else { 0 },
     };
     let (rid, issued) = env.stamp();
     if !is_kept(env.client, &intent) {
