@@ -1,14 +1,14 @@
 //! Divides the items of a block into one plan per key, and joins the answers of those plans.
 //!
 //! Invariant (I-64): a key's items either all have their replies, or all have the same error. The exception
-//! is a [`partial`] share.
+//! is a partial share of a [`remainder`].
 
 mod concurrent;
 mod final_transaction;
-mod partial;
 mod phases;
 mod pledge;
 mod progress;
+mod remainder;
 mod series;
 
 pub(super) use progress::Progress;
@@ -99,7 +99,7 @@ type Pending<'a> = (&'a Share, &'a mut Option<Answers>);
 impl<'a> Shares<'a> {
     /// Divides items, none of which may need several keys to be atomic.
     pub(super) async fn new(session: &'a Session, items: &'a [Item], watched: &'a Watched) -> Shares<'a> {
-        let mut all = Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default() };
+        let mut all = Shares::empty(session, items, watched);
         let mut slice = TimeSlice::start();
         for item in items {
             slice.yield_if_spent().await;
@@ -133,6 +133,10 @@ impl<'a> Shares<'a> {
             share.weight = pace::weight(session, &share.items);
         }
         all
+    }
+
+    fn empty(session: &'a Session, items: &'a [Item], watched: &'a Watched) -> Shares<'a> {
+        Shares { session, items, watched, shares: Vec::new(), positions: HashMap::default() }
     }
 
     fn add_command(&mut self, key: &Key, command: &Command) {

@@ -128,7 +128,9 @@ impl WriteOrder {
             WritePhase::Data if key.only_removes() => WritePhase::Deletes,
             _ if key.only_removes() => WritePhase::QueueRemovals,
             WritePhase::Data if key.writes.has_removal => WritePhase::DataRewrites,
-            WritePhase::Queues if key.may_remove() || key.writes.has_overwrite => WritePhase::QueueRewrites,
+            WritePhase::Queues if key.writes.has_removal || key.writes.has_overwrite => {
+                WritePhase::QueueRewrites
+            }
             phase => phase,
         }
     }

@@ -6,15 +6,15 @@
 //! [`pledge`](super::pledge).
 //!
 //! Invariant (I-410): two keys that each [push and destroy](WritePhase::pushes_and_destroys) never run per
-//! key, except as [`partial`](super::partial) shares.
+//! key.
 //!
 //! Invariant (I-333): the refusal of a write withholds all later phases. Under a pledge, the keys that only
 //! gain data run nevertheless, and a refused removal withholds nothing.
 
 use super::concurrent::Terms;
 use super::final_transaction;
-use super::partial::PartialShare;
 use super::progress::{FailureKind, Progress};
+use super::remainder::Remainder;
 use super::series::{self, Series};
 use super::{Answers, Pending, Share, Shares};
 use crate::redis::session::Session;
@@ -23,7 +23,7 @@ use crate::redis::transaction::pace::{Deadline, WEIGHT_MAX};
 use crate::redis::transaction::write_order::{WriteOrder, WritePhase, may_move_data};
 use crate::store::StoreError;
 use anser_resp::Frame;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::ControlFlow;
 use tokio::time::Instant;
 
@@ -47,10 +47,8 @@ pub(super) struct Phases<'a> {
     is_pledged: bool,
     /// The error of the shares in the remaining phases, which do not run.
     withheld: Option<StoreError>,
-    /// Whether a series has failed after its first commit.
-    has_lost_locks: bool,
-    /// The shares that it has refused, but whose pushes still run, by their positions.
-    partial: BTreeMap<usize, PartialShare<'a>>,
+    /// The error of a series that has failed after its first commit. Its [`Remainder`] still runs.
+    series_refusal: Option<StoreError>,
 }
 
 impl<'a> Phases<'a> {
@@ -70,8 +68,7 @@ impl<'a> Phases<'a> {
             is_bulk_load: false,
             is_pledged: false,
             withheld: None,
-            has_lost_locks: false,
-            partial: BTreeMap::new(),
+            series_refusal: None,
         }
     }
 
@@ -80,26 +77,39 @@ impl<'a> Phases<'a> {
         if self.may_move_data() && Box::pin(self.run_harmless_keys()).await?.is_break() {
             return self.progress.finish(self.answers);
         }
-        for phase in WritePhase::ALL {
-            if self.pending(|own| own == phase).next().is_some() && self.run_phase(phase).await?.is_break() {
-                break;
-            }
-            if phase >= WritePhase::QueueRewrites && !self.partial.is_empty() {
-                Box::pin(self.run_partial_shares()).await?;
-            }
+        self.run_phases().await?;
+        match self.series_refusal.take() {
+            Some(refusal) => Box::pin(self.commit_remainder(refusal)).await,
+            None => self.progress.finish(self.answers),
         }
+    }
+
+    /// Runs the additions that a series has left as a pledged block, whose phases put its own queues last.
+    async fn commit_remainder(mut self, refusal: StoreError) -> Result<Vec<Answers>, Frame> {
+        let remainder = Remainder::of(self.shares, &self.phases, &mut self.answers, refusal);
+        let start_by = self.deadline.start_by();
+        let mut phases = Phases::new(&remainder.shares, self.order, self.progress, start_by);
+        phases.deadline = self.deadline;
+        phases.is_pledged = true;
+        phases.run_phases().await?;
+        remainder.report(phases.answers, &mut self.answers);
         self.progress.finish(self.answers)
     }
 
-    /// Breaks if the block has ended.
-    async fn run_phase(&mut self, phase: WritePhase) -> Result<ControlFlow<()>, Frame> {
-        // A final transaction would push before the partial shares, which may hold the jobs.
-        let is_ordered =
-            self.order == WriteOrder::QueuesLast && self.withheld.is_none() && self.partial.is_empty();
-        if is_ordered && Box::pin(self.prepare(phase)).await.is_break() {
-            return Ok(ControlFlow::Break(()));
+    async fn run_phases(&mut self) -> Result<(), Frame> {
+        for phase in WritePhase::ALL {
+            if self.pending(|own| own == phase).next().is_none() {
+                continue;
+            }
+            let is_ordered = self.order == WriteOrder::QueuesLast && self.withheld.is_none();
+            if is_ordered && Box::pin(self.prepare(phase)).await.is_break() {
+                break;
+            }
+            if self.run(phase).await?.is_break() {
+                break;
+            }
         }
-        self.run(phase).await
+        Ok(())
     }
 
     /// Whether the keys that have not run may move data. A watched key is the only key of its block.
@@ -177,7 +187,8 @@ impl<'a> Phases<'a> {
     async fn try_final_transaction(&mut self) -> ControlFlow<()> {
         let Shares { session, shares, .. } = self.shares;
         let mut due = Vec::from_iter(pending(self.shares, &self.phases, &mut self.answers, |_| true));
-        let has_been_tried = due.len() == shares.len() && final_transaction::is_ordinary(shares);
+        let has_been_tried =
+            !self.is_pledged && due.len() == shares.len() && final_transaction::is_ordinary(shares);
         if has_been_tried || !final_transaction::may_fit(session, due.iter().map(|(share, _)| *share)) {
             return ControlFlow::Continue(());
         }
@@ -203,15 +214,19 @@ impl<'a> Phases<'a> {
         let is_rewrite =
             |share: &Share, phase: WritePhase| share.key.is_some() && phase.pushes_and_destroys();
         let must_lock = due.iter().filter(|((share, _), phase)| is_rewrite(share, **phase)).count() > 1;
+        // Per key, a single one would push before the other collections, which may hold its jobs.
+        let precedes_jobs = due.iter().any(|((share, _), phase)| is_rewrite(share, **phase))
+            && due.iter().any(|(_, phase)| **phase >= WritePhase::Collections);
         // Under their locks the removals can come last, so that a failure between two commits loses no job.
         due.sort_by_key(|(_, phase)| (phase.only_removes(), **phase));
         let mut due = Vec::from_iter(due.into_iter().map(|(pending, _)| pending));
         let shares = Vec::from_iter(due.iter().map(|(share, _)| *share));
         let has_many_keys = series::fitting(session, &shares) < shares.len();
-        if !(must_lock || (has_many_keys && final_transaction::may_lock(session, shares.iter().copied()))) {
+        let may_divide = must_lock || precedes_jobs;
+        if !(may_divide || (has_many_keys && final_transaction::may_lock(session, shares.iter().copied()))) {
             return ControlFlow::Continue(());
         }
-        let locked = Series::lock(session, &shares, self.progress.free_bytes, must_lock).await;
+        let locked = Series::lock(session, &shares, self.progress.free_bytes, may_divide).await;
         session.has_patient_block.set(false);
         self.deadline.extend();
         match locked {
@@ -219,49 +234,19 @@ impl<'a> Phases<'a> {
             Err(failure) => self.fail(failure),
             Ok(series) => match commit_series(session, series, &mut due, self.progress).await {
                 Ok(()) => ControlFlow::Break(()),
-                Err(failure) => self.continue_after_series(failure),
+                Err(failure) => self.end_after_series(failure),
             },
         }
     }
 
-    /// Pledges the additions of a series that has lost its locks. Breaks if the block has ended.
-    fn continue_after_series(&mut self, failure: SeriesFailure) -> ControlFlow<()> {
+    /// Ends the phases of a block whose series has lost its locks.
+    fn end_after_series(&mut self, failure: SeriesFailure) -> ControlFlow<()> {
         let SeriesFailure { failure, has_committed } = failure;
         if !has_committed || failure.is_unknown() {
             return self.fail(failure);
         }
-        self.is_pledged = true;
-        self.has_lost_locks = true;
-        // Workers may have seen a push, and have written these keys since.
-        let destroys = |phase: WritePhase| phase.only_removes() || phase.pushes_and_destroys();
-        let all = self.shares.shares.iter().zip(&mut self.answers).zip(&self.phases);
-        for (position, ((share, place), phase)) in all.enumerate() {
-            if place.is_some() || !destroys(*phase) {
-                continue;
-            }
-            let refusal = self.progress.record_failure(failure.clone(), FailureKind::Refusal);
-            *place = Some(Err(refusal.clone()));
-            self.partial.extend(PartialShare::of(share, refusal).map(|partial| (position, partial)));
-        }
-        ControlFlow::Continue(())
-    }
-
-    /// Commits the pushes of the partial shares.
-    async fn run_partial_shares(&mut self) -> Result<(), Frame> {
-        let session = self.shares.session;
-        self.release_refused_keys();
-        let mut places = Vec::from_iter(self.partial.values().map(|_| None));
-        let due = self.partial.values().map(|partial| &partial.pushes).zip(&mut places).collect();
-        let terms = Terms::Pledged { keeps_verdicts: true };
-        session.has_patient_block.set(true);
-        let flow = self.shares.commit_phase(due, terms, self.progress, &mut self.deadline).await;
-        session.has_patient_block.set(false);
-        for ((position, partial), of_pushes) in std::mem::take(&mut self.partial).into_iter().zip(places) {
-            if let Some((place, of_pushes)) = self.answers.get_mut(position).zip(of_pushes) {
-                *place = Some(partial.complete(of_pushes));
-            }
-        }
-        flow.map(|_| ())
+        self.series_refusal = Some(self.progress.record_failure(failure, FailureKind::Refusal));
+        ControlFlow::Break(())
     }
 
     /// Gives the remaining keys that only lose data an error. The pledged additions still run.
@@ -303,10 +288,9 @@ impl<'a> Phases<'a> {
 
     /// Lets later writes use the keys that have failed without effect, while the additions may still wait.
     fn release_refused_keys(&self) {
-        for (position, (share, answers)) in self.shares.shares.iter().zip(&self.answers).enumerate() {
+        for (share, answers) in self.shares.shares.iter().zip(&self.answers) {
             if let (Some(key), Some(Err(error))) = (&share.key, answers)
                 && !error.is_unknown()
-                && !self.partial.contains_key(&position)
             {
                 self.shares.session.finish_writes(key);
             }
@@ -343,15 +327,10 @@ impl<'a> Phases<'a> {
 
     /// The refusal of a write on which later phases may depend. No addition depends on a removal.
     fn refused_write(&self) -> Option<&StoreError> {
-        let matters = |share: &Share, phase: WritePhase| match self.is_pledged {
-            // The series has refused such a share, although no write of it has failed.
-            true if self.has_lost_locks && phase.pushes_and_destroys() => false,
-            true => share.key_items().may_add(),
-            false => share.may_write(),
-        };
-        let all = self.shares.shares.iter().zip(&self.phases).zip(&self.answers);
-        let mut relevant = all.filter(|((share, phase), _)| matters(share, **phase));
-        relevant.find_map(|(_, answers)| answers.as_ref()?.as_ref().err())
+        let matters =
+            |share: &Share| if self.is_pledged { share.key_items().may_add() } else { share.may_write() };
+        let results = self.shares.shares.iter().zip(&self.answers);
+        results.filter(|(share, _)| matters(share)).find_map(|(_, answers)| answers.as_ref()?.as_ref().err())
     }
 }
 

@@ -140,29 +140,55 @@ fn job_that_the_first_commit_has_removed_reaches_a_queue_that_the_block_also_tri
 }
 
 #[test]
-fn push_after_a_withheld_delete_does_not_expire_with_the_old_queue() {
-    run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
-        client.run("RPUSH second old").await;
-        client.run("EXPIRE second 1000").await;
-        client.exec(replacements()).await;
-        assert_eq!(lengths(&mut client).await, [2, 3].map(Frame::Integer));
-        assert_eq!(client.run("TTL second").await, Frame::Integer(-1));
+fn push_after_a_withheld_removal_does_not_expire_with_the_old_queue() {
+    let cases = [
+        (["DEL target", "RPUSH target new"], false),
+        (["LTRIM target 1 0", "RPUSH target new"], false),
+        (["RPUSH target new", "LTRIM target -1 -1"], true),
+    ];
+    for (rewrite, expires) in cases {
+        run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
+            client.run("RPUSH target old").await;
+            client.run("EXPIRE target 1000").await;
+            client.exec(replacements().into_iter().chain(rewrite.map(request))).await;
+            assert_eq!(client.run("LLEN target").await, Frame::Integer(2), "{rewrite:?}");
+            assert_eq!(client.run("TTL target").await != Frame::Integer(-1), expires, "{rewrite:?}");
+        });
+    }
+}
+
+/// Runs a block beside a worker, which takes an ID from `ids` and at once counts the members of its job.
+fn expect_job_at_arrival(
+    fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
+    commands: Vec<Request>,
+) {
+    run_with_faults(fault, async |[mut producer, mut worker, ..], blocked| {
+        block(&mut worker, "BLPOP ids 0", blocked).await;
+        producer.fake.delay.set(Duration::from_millis(10));
+        let work = async {
+            worker.read().await;
+            worker.run("SCARD job").await
+        };
+        let (_, members) = tokio::join!(producer.exec(commands), work);
+        assert_eq!(members, Frame::Integer(1));
     });
 }
 
 #[test]
-fn job_in_a_replaced_list_precedes_its_id_and_a_replaced_hash_is_still_written() {
-    let mut lose_commit = lose_second_commit();
-    let mut has_failed = false;
-    let mut has_job = false;
-    let fault = move |execute: &ExecuteRequest| {
-        if has_failed && execute.request.adds_data() {
-            has_job |= execute.key.as_bytes() == "second";
-            assert!(has_job || execute.key.as_bytes() != "ids", "the ID precedes its job");
-        }
-        lose_commit(execute).inspect(|_| has_failed = true)
-    };
-    run_with_faults(fault, async |[mut client, ..], _| {
+fn job_precedes_its_id_after_lost_locks_whichever_of_them_is_partial() {
+    for lines in [
+        ["DEL job", "SADD job a", "LPUSH ids job", "PING"],
+        ["SADD job a", "PING", "LPUSH ids job", "LTRIM ids 0 9"],
+        ["DEL job", "SADD job a", "LPUSH ids job", "LTRIM ids 0 9"],
+    ] {
+        let commands = replacements().into_iter().chain(lines.map(request)).collect();
+        expect_job_at_arrival(lose_second_commit(), commands);
+    }
+}
+
+#[test]
+fn replaced_hash_is_still_written_after_lost_locks() {
+    run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
         client.run("HSET hash old 1").await;
         let mut commands = Vec::new();
         // The first commit has only one of these strings, so the other one and the hash run per key.
@@ -170,11 +196,18 @@ fn job_in_a_replaced_list_precedes_its_id_and_a_replaced_hash_is_still_written()
             client.run(&format!("SET {key} old")).await;
             commands.push(request(&format!("SET {key} {}", "x".repeat(9 << 20))));
         }
-        commands.extend(["DEL hash", "HSET hash new 1", "RPUSH ids second"].map(request));
+        commands.extend(["DEL hash", "HSET hash new 1"].map(request));
         client.exec(commands.into_iter().chain(replacements())).await;
-        assert_eq!(client.run("LLEN ids").await, Frame::Integer(1));
         assert_eq!(client.run("HEXISTS hash new").await, Frame::Integer(1));
     });
+}
+
+#[test]
+fn id_in_the_only_trimmed_queue_does_not_precede_a_job_that_is_a_collection() {
+    let item = "x".repeat(9 << 20);
+    let large = ["one", "two"].map(|key| request(&format!("SADD {key} {item}")));
+    let lines = ["SADD job a", "LPUSH ids job", "LTRIM ids 0 9"].map(request);
+    expect_job_at_arrival(|_| Some(Fault::Contention), large.into_iter().chain(lines).collect());
 }
 
 #[test]
