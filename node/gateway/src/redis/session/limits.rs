@@ -78,7 +78,7 @@ impl Session {
         }
     }
 
-    fn has_large_transactions(&self) -> bool {
+    pub(crate) fn has_large_transactions(&self) -> bool {
         self.store().cluster_version().supports(Capability::LargeTransactions)
     }
 }

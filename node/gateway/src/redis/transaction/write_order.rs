@@ -164,6 +164,13 @@ impl KeyItems<'_> {
         !self.may_push() && (!self.writes.has_removal || only_replaces)
     }
 
+    /// The place of a key in the commits of a series. Its locks let the removals come last, so that a failure
+    /// between two commits loses no job. A trimmed list or stream may be a queue, and follows the sets.
+    pub(super) fn commit_rank(&self, phase: WritePhase) -> (bool, WritePhase, bool) {
+        let is_trimmed_queue = phase == WritePhase::QueueRewrites && Additions::of(self.items).is_sequence;
+        (phase.only_removes(), if is_trimmed_queue { WritePhase::QueueSets } else { phase }, is_trimmed_queue)
+    }
+
     pub(super) fn only_adds(&self) -> bool {
         self.may_add() && !self.may_remove()
     }

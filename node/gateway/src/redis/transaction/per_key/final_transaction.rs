@@ -32,9 +32,14 @@ pub(super) fn may_fit<'a>(session: &Session, shares: impl Iterator<Item = &'a Sh
 
 /// Like [`may_fit`], but for a [series](super::series). Only the limits during an upgrade can rule that out.
 pub(super) fn may_lock<'a>(session: &Session, shares: impl Iterator<Item = &'a Share> + Clone) -> bool {
+    may_lock_keys(session, shares.clone())
+        && written_bytes(shares.flat_map(|share| &share.items)) <= session.block_bytes_max()
+}
+
+/// Like [`may_lock`], whatever the shares write.
+pub(super) fn may_lock_keys<'a>(session: &Session, shares: impl Iterator<Item = &'a Share> + Clone) -> bool {
     let limits = [session.key_limits(true), session.service.limits.final_keys];
     limits.iter().all(|limits| limits.check_all(keys(shares.clone())).is_ok())
-        && written_bytes(shares.flat_map(|share| &share.items)) <= session.block_bytes_max()
 }
 
 fn keys<'a>(shares: impl Iterator<Item = &'a Share>) -> impl Iterator<Item = &'a Key> {

@@ -13,9 +13,10 @@
 
 use super::concurrent::Terms;
 use super::final_transaction;
+use super::pledge;
 use super::progress::{FailureKind, Progress};
 use super::remainder::Remainder;
-use super::series::{self, Series};
+use super::series::{self, LockNeed, Series};
 use super::{Answers, Pending, Share, Shares};
 use crate::redis::session::Session;
 use crate::redis::transaction::failure::Failure;
@@ -211,18 +212,12 @@ impl<'a> Phases<'a> {
         let session = self.shares.session;
         let all = self.shares.shares.iter().zip(&mut self.answers).zip(&self.phases);
         let mut due = Vec::from_iter(all.filter(|((_, place), _)| place.is_none()));
-        let is_rewrite =
-            |share: &Share, phase: WritePhase| share.key.is_some() && phase.pushes_and_destroys();
-        let must_lock = due.iter().filter(|((share, _), phase)| is_rewrite(share, **phase)).count() > 1;
-        // Per key, a single one would push before the other collections, which may hold its jobs.
-        let precedes_jobs = due.iter().any(|((share, _), phase)| is_rewrite(share, **phase))
-            && due.iter().any(|(_, phase)| **phase >= WritePhase::Collections);
-        // Under their locks the removals can come last, so that a failure between two commits loses no job.
-        due.sort_by_key(|(_, phase)| (phase.only_removes(), **phase));
+        let need = LockNeed::of(session, due.iter().map(|((share, _), phase)| (*share, **phase)));
+        due.sort_by_key(|((share, _), phase)| share.key_items().commit_rank(**phase));
         let mut due = Vec::from_iter(due.into_iter().map(|(pending, _)| pending));
         let shares = Vec::from_iter(due.iter().map(|(share, _)| *share));
         let has_many_keys = series::fitting(session, &shares) < shares.len();
-        let may_divide = must_lock || precedes_jobs;
+        let may_divide = need != LockNeed::None;
         if !(may_divide || (has_many_keys && final_transaction::may_lock(session, shares.iter().copied()))) {
             return ControlFlow::Continue(());
         }
@@ -230,7 +225,7 @@ impl<'a> Phases<'a> {
         session.has_patient_block.set(false);
         self.deadline.extend();
         match locked {
-            Err(failure) if !must_lock && failure.exceeds_transaction() => ControlFlow::Continue(()),
+            Err(failure) if need.may_run_per_key(&failure) => ControlFlow::Continue(()),
             Err(failure) => self.fail(failure),
             Ok(series) => match commit_series(session, series, &mut due, self.progress).await {
                 Ok(()) => ControlFlow::Break(()),
@@ -242,6 +237,9 @@ impl<'a> Phases<'a> {
     /// Ends the phases of a block whose series has lost its locks.
     fn end_after_series(&mut self, failure: SeriesFailure) -> ControlFlow<()> {
         let SeriesFailure { failure, has_committed } = failure;
+        if failure.is_unknown() && self.shares.session.parted.is_cancelled() {
+            pledge::report_abandoned(self.shares.session, &failure);
+        }
         if !has_committed || failure.is_unknown() {
             return self.fail(failure);
         }

@@ -37,7 +37,7 @@ const DOUBLED_WAIT_MAX: Duration = Duration::from_secs(300);
 const HIDDEN_END_WAIT_MAX: Duration = Duration::from_secs(300);
 /// How long an addition outwaits an outage or a lack of room without its client. Later writes to the
 /// unwritten keys of its block wait.
-const ADDITION_GRACE: Duration = Duration::from_secs(60);
+pub(super) const ADDITION_GRACE: Duration = Duration::from_secs(60);
 
 /// What a plan does for its block. That decides which failures it outwaits, and for how long.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,18 +100,8 @@ pub(super) async fn fulfil(
         sleep(RETRY_PAUSE).await;
     }
     let give_up = CancellationToken::new();
-    let end_grace = async {
-        session.parted.cancelled().await;
-        sleep_until(role.gives_up_at(session, start_by)).await;
-        give_up.cancel();
-        std::future::pending().await
-    };
-    let result = tokio::select! {
-        // After a pause of the node, a plan whose time is over must not make a further attempt first.
-        biased;
-        result = end_grace => result,
-        result = repeat(Plan { give_up: Some(&give_up), ..plan }, key, role) => result,
-    };
+    let attempts = repeat(Plan { give_up: Some(&give_up), ..plan }, key, role);
+    let result = outlast_client(session, || role.gives_up_at(session, start_by), &give_up, attempts).await;
     if let Err(failure) = &result
         && (role.is_only_addition() || (role == PlanRole::FinalTransaction && failure.is_unknown()))
         && session.parted.is_cancelled()
@@ -119,6 +109,27 @@ pub(super) async fn fulfil(
         report_abandoned(session, failure);
     }
     result
+}
+
+/// Runs `work`. Once the client has left, it cancels `give_up` at the time that `gives_up_at` then returns.
+pub(super) async fn outlast_client<T>(
+    session: &Session,
+    gives_up_at: impl FnOnce() -> Instant,
+    give_up: &CancellationToken,
+    work: impl Future<Output = T>,
+) -> T {
+    let end_grace = async {
+        session.parted.cancelled().await;
+        sleep_until(gives_up_at()).await;
+        give_up.cancel();
+        std::future::pending().await
+    };
+    tokio::select! {
+        // After a pause of the node, a plan whose time is over must not make a further attempt first.
+        biased;
+        result = end_grace => result,
+        result = work => result,
+    }
 }
 
 /// Tries again after each failure that had no effect and may pass.
@@ -155,7 +166,7 @@ fn wait_after(failure: &Failure, wait: Duration) -> Duration {
 
 /// Tells the operator what no client is left to hear.
 #[cold]
-fn report_abandoned(session: &Session, failure: &Failure) {
+pub(super) fn report_abandoned(session: &Session, failure: &Failure) {
     const WHAT: &str =
         "gave up a large MULTI block whose client has left; the data that it was moving may be lost";
     if let Some(suppressed) = session.service.warnings.admit(WHAT) {

@@ -5,19 +5,23 @@
 //! or a full disk fails the series without effect.
 
 use super::Share;
-use super::final_transaction::{allowance, written_bytes};
+use super::final_transaction::{allowance, may_lock_keys, written_bytes};
+use super::pledge::{ADDITION_GRACE, outlast_client};
 use crate::cause::Cause;
 use crate::redis::commit_hold::CommitHold;
 use crate::redis::session::Session;
 use crate::redis::transaction::failure::Failure;
 use crate::redis::transaction::patience;
 use crate::redis::transaction::plan::{Plan, Verdict};
+use crate::redis::transaction::write_order::WritePhase;
 use crate::store::StoreError;
 use anser_model::Hlc;
 use anser_proto::consensus::limits::KeyLimits;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
+use std::time::Duration;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Most transactions of a series.
 const TRANSACTIONS_MAX: usize = 64;
@@ -25,6 +29,43 @@ const TRANSACTIONS_MAX: usize = 64;
 const CHECKS_MAX: usize = 8;
 const TOO_LARGE: &str = "the keys of this block hold too much data to be locked together; split the block, or set \
                          `[redis] multi = \"per_key\"`";
+
+/// How much the keys that both [push and destroy](WritePhase::pushes_and_destroys) need a series.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum LockNeed {
+    None,
+    /// There is one. Per key, it would push before the other collections, which may hold its jobs.
+    Preferred,
+    /// There are several, and no order of them is safe.
+    Required,
+}
+
+impl LockNeed {
+    pub(super) fn of<'a>(
+        session: &Session,
+        shares: impl Iterator<Item = (&'a Share, WritePhase)> + Clone,
+    ) -> LockNeed {
+        let rewrites =
+            shares.clone().filter(|(share, phase)| share.key.is_some() && phase.pushes_and_destroys());
+        let adds_to_collection = shares.clone().any(|(_, phase)| phase >= WritePhase::Collections);
+        let may_lock =
+            || session.has_large_transactions() && may_lock_keys(session, shares.map(|(share, _)| share));
+        match rewrites.count() {
+            2.. => LockNeed::Required,
+            1 if adds_to_collection && may_lock() => LockNeed::Preferred,
+            _ => LockNeed::None,
+        }
+    }
+
+    /// Whether the block runs per key after its series has failed without effect.
+    pub(super) fn may_run_per_key(self, failure: &Failure) -> bool {
+        match self {
+            LockNeed::None => failure.exceeds_transaction(),
+            LockNeed::Preferred => failure.is_refusal(),
+            LockNeed::Required => false,
+        }
+    }
+}
 
 /// One transaction of a series. Dropping it before its release discards its writes.
 struct HeldTransaction<'a> {
@@ -51,7 +92,9 @@ impl<'a> HeldTransaction<'a> {
         let hold = CommitHold::new(began);
         let own_hold = hold.clone();
         let call = async move {
+            let give_up = CancellationToken::new();
             let mut plan = Plan {
+                give_up: Some(&give_up),
                 reply_bytes_max: free_bytes + reserved_bytes,
                 may_add_keys: false,
                 is_final: true,
@@ -59,7 +102,11 @@ impl<'a> HeldTransaction<'a> {
                 ..Plan::new(session, &items, start_by)
             };
             patience::allow_for_backpressure(&mut plan)?;
-            let verdict = patience::commit_required(plan).await?;
+            // The later transactions can follow only a commit whose outcome is known.
+            let gives_up_at =
+                || Instant::now() + if own_hold.has_locked() { ADDITION_GRACE } else { Duration::ZERO };
+            let verdict =
+                outlast_client(session, gives_up_at, &give_up, patience::commit_required(plan)).await?;
             if let Verdict::Committed { answers, .. } = &verdict {
                 patience::record_growth(session, &items, answers);
             }

@@ -97,7 +97,7 @@ fn removals_without_a_final_transaction_precede_the_pushes() {
         let mut block = large_block(eval("return redis.call('RPUSH', KEYS[1], 'a')", "1 scripted"));
         block.splice(..0, ["LTRIM started 1 -1", "DEL result"].map(request));
         block.extend(["DEL lease", "ZREM scheduled a", "EXPIRE job 60"].map(request));
-        client.exec(block.into_iter().chain(large_pushes())).await;
+        client.exec(block.into_iter().chain(large_pushes()).chain(padding())).await;
         let removals = ["result", "lease", "job", "started", "scheduled"];
         let queues = ["scripted", "one", "two", "set", "sorted", "list", "stream"];
         assert_eq!(written_keys(client), [&["a", "b"][..], &removals, &queues].concat());
@@ -226,7 +226,7 @@ fn pushes_follow_an_overwrite_although_a_queue_that_loses_and_gains_data_is_refu
     run_with_faults(refuse_late, async |[mut client, ..], _| {
         client.run("SET slot job").await;
         let block = ["SET slot moved", "RPUSH list job", "DEL refused", "SADD refused a"].map(request);
-        client.exec(block.into_iter().chain(large_pushes())).await;
+        client.exec(block.into_iter().chain(large_pushes()).chain(padding())).await;
         assert_eq!(client.run("LLEN list").await, Frame::Integer(1));
     });
 }
@@ -364,7 +364,7 @@ fn block_never_removes_a_job_without_its_push_in_an_outage() {
         run_with_faults(fault, async |[mut client, ..], _| {
             client.run(store).await;
             let block = large_block(request("HSET c state queued")).into_iter().chain(rewrite);
-            client.exec(block.chain(large_pushes())).await;
+            client.exec(block.chain(large_pushes()).chain(padding())).await;
             let copies = [client.run(has_job).await, client.run("LLEN list").await];
             assert!(copies.contains(&Frame::Integer(1)), "{store}");
         });
@@ -378,7 +378,7 @@ fn key_that_loses_and_gains_data_follows_the_other_jobs_and_precedes_the_other_q
         let mut block = large_block(request("SET c queued"));
         block.splice(..0, ["HSET hash moved 1", "RPUSH rotated next"].map(request));
         block.extend(["HDEL hash job", "LTRIM rotated 1 -1"].map(request));
-        client.exec(block.into_iter().chain(large_pushes())).await;
+        client.exec(block.into_iter().chain(large_pushes()).chain(padding())).await;
         assert_eq!(
             written_keys(client),
             ["a", "b", "c", "hash", "rotated", "one", "two", "set", "sorted", "list", "stream"]

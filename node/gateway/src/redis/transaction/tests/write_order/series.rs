@@ -15,7 +15,8 @@ use anser_resp::Frame;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::io::AsyncWriteExt;
+use tokio::time::{Instant, sleep, timeout};
 
 /// Pushes that put `first` and `second` into different transactions. Each queue is emptied before.
 fn replacements() -> Vec<Request> {
@@ -207,7 +208,25 @@ fn id_in_the_only_trimmed_queue_does_not_precede_a_job_that_is_a_collection() {
     let item = "x".repeat(9 << 20);
     let large = ["one", "two"].map(|key| request(&format!("SADD {key} {item}")));
     let lines = ["SADD job a", "LPUSH ids job", "LTRIM ids 0 9"].map(request);
-    expect_job_at_arrival(|_| Some(Fault::Contention), large.into_iter().chain(lines).collect());
+    let commands = Vec::from_iter(large.into_iter().chain(lines));
+    expect_job_at_arrival(|_| Some(Fault::Contention), commands.clone());
+    expect_job_at_arrival(lose_second_commit(), commands);
+}
+
+#[test]
+fn series_continues_after_a_commit_in_doubt_although_its_client_has_left() {
+    let mut first_commit = None;
+    let fault = move |execute: &ExecuteRequest| {
+        let mut is_early =
+            || first_commit.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(20);
+        (is_commit(execute) && is_early()).then_some(Fault::LostReply)
+    };
+    run_with_faults(fault, async |[mut client, mut other, ..], _| {
+        assert!(timeout(Duration::from_secs(5), client.exec(replacements())).await.is_err());
+        client.stream.shutdown().await.unwrap();
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(lengths(&mut other).await, [2, 2].map(Frame::Integer));
+    });
 }
 
 #[test]
