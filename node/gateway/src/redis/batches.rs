@@ -383,8 +383,9 @@ impl BatchHost for Runner<'_> {
         parts: Vec<Part>,
         timeout: Duration,
     ) -> Vec<Result<Vec<Reply>, PartError<StoreError>>> {
-        // The requests that wait for the keys of a held run may have taken all admission.
-        let is_held = self.hold.as_ref().is_some_and(CommitHold::has_locked);
+        // The requests that wait for the keys of a held run may have taken all admission. They also wait for
+        // the release of a cancelled one.
+        let is_held = self.hold.as_ref().is_some_and(|hold| hold.has_locked() || hold.has_ended());
         // The queue's previous batch may have lost the admission in a failed wait for memory.
         if !is_held && let Err(error) = self.admit(Instant::now() + timeout).await {
             return parts

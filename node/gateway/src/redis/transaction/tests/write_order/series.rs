@@ -105,6 +105,12 @@ fn lose_second_commit() -> impl FnMut(&ExecuteRequest) -> Option<Fault> {
     }
 }
 
+/// Stores two strings, and returns their overwrites. The first commit of a series has only the first one.
+async fn overwrites(client: &mut Client<'_>) -> impl Iterator<Item = Request> + use<> {
+    client.run("MSET one moved two old").await;
+    ["one", "two"].into_iter().map(|key| request(&format!("SET {key} {}", "x".repeat(9 << 20))))
+}
+
 #[test]
 fn transaction_that_fails_after_the_first_commit_removes_nothing_and_the_pushes_follow() {
     run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
@@ -129,12 +135,12 @@ fn job_that_the_first_commit_has_removed_reaches_a_queue_that_the_block_also_tri
     ];
     for (fill, rewrite, count, errors) in cases {
         run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
-            client.run("RPUSH first moved").await;
             client.run(fill).await;
-            let reply = client.exec(replacements().into_iter().chain(rewrite.map(request))).await;
+            let overwrites = overwrites(&mut client).await;
+            let reply = client.exec(overwrites.chain(replacements()).chain(rewrite.map(request))).await;
             let Frame::Array(replies) = reply else { panic!("it has no single replies") };
-            assert_eq!(Vec::from_iter(replies.iter().skip(4).map(Frame::is_error)), errors, "{rewrite:?}");
-            assert_eq!(client.run("LINDEX first 0").await, Frame::bulk("job"));
+            assert_eq!(Vec::from_iter(replies.iter().skip(6).map(Frame::is_error)), errors, "{rewrite:?}");
+            assert_eq!(client.run("STRLEN one").await, Frame::Integer(9 << 20));
             assert_eq!(client.run(count).await, Frame::Integer(2), "{rewrite:?}");
         });
     }
@@ -160,9 +166,10 @@ fn push_after_a_withheld_removal_does_not_expire_with_the_old_queue() {
 
 /// Runs a block beside a worker, which takes an ID from `ids` and at once counts the members of its job.
 fn expect_job_at_arrival(
-    fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
+    mut fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
     commands: Vec<Request>,
 ) {
+    let fault = move |execute: &ExecuteRequest| fault(execute).or(Some(Fault::Contention));
     run_with_faults(fault, async |[mut producer, mut worker, ..], blocked| {
         block(&mut worker, "BLPOP ids 0", blocked).await;
         producer.fake.delay.set(Duration::from_millis(10));
@@ -170,7 +177,11 @@ fn expect_job_at_arrival(
             worker.read().await;
             worker.run("SCARD job").await
         };
-        let (_, members) = tokio::join!(producer.exec(commands), work);
+        let produce = async {
+            let reply = producer.exec(commands).await;
+            assert!(!reply.is_error(), "{reply:?}");
+        };
+        let ((), members) = tokio::join!(produce, work);
         assert_eq!(members, Frame::Integer(1));
     });
 }
@@ -191,14 +202,8 @@ fn job_precedes_its_id_after_lost_locks_whichever_of_them_is_partial() {
 fn replaced_hash_is_still_written_after_lost_locks() {
     run_with_faults(lose_second_commit(), async |[mut client, ..], _| {
         client.run("HSET hash old 1").await;
-        let mut commands = Vec::new();
-        // The first commit has only one of these strings, so the other one and the hash run per key.
-        for key in ["one", "two"] {
-            client.run(&format!("SET {key} old")).await;
-            commands.push(request(&format!("SET {key} {}", "x".repeat(9 << 20))));
-        }
-        commands.extend(["DEL hash", "HSET hash new 1"].map(request));
-        client.exec(commands.into_iter().chain(replacements())).await;
+        let commands = overwrites(&mut client).await.chain(["DEL hash", "HSET hash new 1"].map(request));
+        client.exec(commands.chain(replacements())).await;
         assert_eq!(client.run("HEXISTS hash new").await, Frame::Integer(1));
     });
 }
@@ -206,10 +211,10 @@ fn replaced_hash_is_still_written_after_lost_locks() {
 #[test]
 fn id_in_the_only_trimmed_queue_does_not_precede_a_job_that_is_a_collection() {
     let item = "x".repeat(9 << 20);
-    let large = ["one", "two"].map(|key| request(&format!("SADD {key} {item}")));
+    let large = ["one", "two", "three"].map(|key| request(&format!("RPUSH {key} {item}")));
     let lines = ["SADD job a", "LPUSH ids job", "LTRIM ids 0 9"].map(request);
     let commands = Vec::from_iter(large.into_iter().chain(lines));
-    expect_job_at_arrival(|_| Some(Fault::Contention), commands.clone());
+    expect_job_at_arrival(|_| None, commands.clone());
     expect_job_at_arrival(lose_second_commit(), commands);
 }
 
