@@ -158,7 +158,6 @@ impl KeyItems<'_> {
     /// Whether the items could be those of a bulk load. They write a string or a hash, or set an expiry time.
     /// They remove nothing, unless they delete the key to write it again.
     pub(super) fn only_loads(&self) -> bool {
-        let is_delete = |item: &Item| matches!(item, Item::Command(_, Command::Key(KeyCommand::Delete)));
         let only_replaces =
             self.may_add() && self.items.iter().filter(|item| is_removal(item)).all(is_delete);
         !self.may_push() && (!self.writes.has_removal || only_replaces)
@@ -167,7 +166,9 @@ impl KeyItems<'_> {
     /// The place of a key in the commits of a series. Its locks let the removals come last, so that a failure
     /// between two commits loses no job. A trimmed list or stream may be a queue, and follows the sets.
     pub(super) fn commit_rank(&self, phase: WritePhase) -> (bool, WritePhase, bool) {
-        let is_trimmed_queue = phase == WritePhase::QueueRewrites && Additions::of(self.items).is_sequence;
+        let is_trimmed_queue = phase == WritePhase::QueueRewrites
+            && Additions::of(self.items).is_sequence
+            && !self.items.iter().any(is_delete);
         (phase.only_removes(), if is_trimmed_queue { WritePhase::QueueSets } else { phase }, is_trimmed_queue)
     }
 
@@ -184,6 +185,10 @@ impl KeyItems<'_> {
     fn only_removes(&self) -> bool {
         self.writes.has_write && !self.may_add()
     }
+}
+
+fn is_delete(item: &Item) -> bool {
+    matches!(item, Item::Command(_, Command::Key(KeyCommand::Delete)))
 }
 
 fn changes_only_expiry(item: &Item) -> bool {

@@ -1,8 +1,8 @@
 //! The additions that remain of a block whose [series](super::series) has failed after its first commit.
 //!
-//! That commit may have removed the only stored copy of the jobs that they add. The block's remaining removals
-//! and scripts are withheld, since they could erase what a worker has written meanwhile. A queue that both
-//! gains and loses data thus becomes *partial*: only its pushes run.
+//! That commit may have removed the only stored copy of the jobs that they add. The block's remaining
+//! removals and scripts are withheld, since they could erase what a worker has written meanwhile. A queue
+//! that both gains and loses data thus becomes *partial*: only its pushes run.
 //!
 //! Invariant (I-410): no queue of a remainder loses an element, and each withheld command has an error.
 

@@ -19,7 +19,6 @@ use anser_model::Hlc;
 use anser_proto::consensus::limits::KeyLimits;
 use futures_util::FutureExt;
 use futures_util::future::{LocalBoxFuture, join_all};
-use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -61,7 +60,9 @@ impl LockNeed {
     pub(super) fn may_run_per_key(self, failure: &Failure) -> bool {
         match self {
             LockNeed::None => failure.exceeds_transaction(),
-            LockNeed::Preferred => failure.is_refusal(),
+            LockNeed::Preferred => {
+                failure.exceeds_transaction() || failure.lacks_room() || *failure == too_many_transactions()
+            }
             LockNeed::Required => false,
         }
     }
@@ -103,8 +104,7 @@ impl<'a> HeldTransaction<'a> {
             };
             patience::allow_for_backpressure(&mut plan)?;
             // The later transactions can follow only a commit whose outcome is known.
-            let gives_up_at =
-                || Instant::now() + if own_hold.has_locked() { ADDITION_GRACE } else { Duration::ZERO };
+            let gives_up_at = || Instant::now() + ADDITION_GRACE;
             let verdict =
                 outlast_client(session, gives_up_at, &give_up, patience::commit_required(plan)).await?;
             if let Verdict::Committed { answers, .. } = &verdict {
@@ -151,7 +151,7 @@ impl<'a> Series<'a> {
         let mut length_max = shares.len();
         while !remaining.is_empty() {
             if held.len() == TRANSACTIONS_MAX {
-                return Err(StoreError::refused(Cause::Limit, TOO_LARGE).into());
+                return Err(too_many_transactions());
             }
             let (leading, rest) = remaining.split_at(fitting(session, remaining).min(length_max));
             let room_bytes = free_bytes / shares.len() * leading.len();
@@ -189,6 +189,10 @@ impl<'a> Series<'a> {
         };
         Some((transaction.length, result))
     }
+}
+
+fn too_many_transactions() -> Failure {
+    StoreError::refused(Cause::Limit, TOO_LARGE).into()
 }
 
 /// Returns once all transactions have kept their locks through the same check.

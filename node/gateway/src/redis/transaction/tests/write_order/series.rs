@@ -220,18 +220,22 @@ fn id_in_the_only_trimmed_queue_does_not_precede_a_job_that_is_a_collection() {
 
 #[test]
 fn series_continues_after_a_commit_in_doubt_although_its_client_has_left() {
-    let mut first_commit = None;
-    let fault = move |execute: &ExecuteRequest| {
-        let mut is_early =
-            || first_commit.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(20);
-        (is_commit(execute) && is_early()).then_some(Fault::LostReply)
-    };
-    run_with_faults(fault, async |[mut client, mut other, ..], _| {
-        assert!(timeout(Duration::from_secs(5), client.exec(replacements())).await.is_err());
-        client.stream.shutdown().await.unwrap();
-        sleep(Duration::from_secs(60)).await;
-        assert_eq!(lengths(&mut other).await, [2, 2].map(Frame::Integer));
-    });
+    // The client leaves while the series takes its locks, or during that commit.
+    for patience_ms in [15, 5_000] {
+        let mut first_commit = None;
+        let fault = move |execute: &ExecuteRequest| {
+            let mut is_early =
+                || first_commit.get_or_insert_with(Instant::now).elapsed() < Duration::from_secs(20);
+            (is_commit(execute) && is_early()).then_some(Fault::LostReply)
+        };
+        run_with_faults(fault, async |[mut client, mut other, ..], _| {
+            client.fake.delay.set(Duration::from_millis(10));
+            assert!(timeout(Duration::from_millis(patience_ms), client.exec(replacements())).await.is_err());
+            client.stream.shutdown().await.unwrap();
+            sleep(Duration::from_secs(60)).await;
+            assert_eq!(lengths(&mut other).await, [2, 2].map(Frame::Integer), "{patience_ms}");
+        });
+    }
 }
 
 #[test]
