@@ -150,17 +150,9 @@ pub fn put_varint(out: &mut Vec<u8>, value: u64) {
 
 #[inline]
 fn put_long_varint(out: &mut Vec<u8>, mut value: u64) {
-    if let [.., high @ 1..0x80] = value.to_le_bytes() {
-        let mut bytes = [high; 9];
-        bytes[..8].copy_from_slice(&(split_septets(value) | CONTINUATION_BITS).to_le_bytes());
-        return out.extend_from_slice(&bytes);
-    }
-    // Appending a whole word is cheaper than a loop, unless the buffer would have to grow for it.
-    if value >> 56 == 0 && out.capacity() - out.len() >= size_of::<u64>() {
-        let unused_bytes = (value.leading_zeros() - 8) / 7;
-        let word = split_septets(value) | CONTINUATION_BITS >> 8 >> (8 * unused_bytes);
-        out.extend_from_slice(&word.to_le_bytes());
-        return out.truncate(out.len() - unused_bytes as usize);
+    if value >> 56 != 0 {
+        out.extend_from_slice(&(split_septets(value) | CONTINUATION_BITS).to_le_bytes());
+        value >>= 56;
     }
     while value >= 0x80 {
         let [low, ..] = value.to_le_bytes();
@@ -214,9 +206,6 @@ mod tests {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, value);
             assert_eq!(bytes, postcard::to_allocvec(&value).unwrap());
-            let mut with_room = Vec::with_capacity(VARINT_BYTES_MAX);
-            put_varint(&mut with_room, value);
-            assert_eq!(with_room, bytes);
             bytes.extend([1; 9]);
             let mut reader = ByteReader::new(&bytes);
             assert_eq!((reader.canonical_varint(), reader.rest()), (Some(value), &[1; 9][..]));
