@@ -3,6 +3,9 @@
 //! A job can be a set or a list as well as a hash, so the type of a collection does not tell a queue from a
 //! job. A transaction on all collections would be exact, but would double the rounds of a bulk load. A queue
 //! gets an element for each job, or else its one element stands at an end of the block.
+//!
+//! Jobs and queues usually differ in their type, so lists and streams are chosen apart from sets and sorted
+//! sets. If there are many of both, either may be the queues, and all are chosen.
 
 use crate::redis::transaction::plan::Item;
 use anser_model::types::operation::{Command, ListCommand, SetCommand, SortedSetCommand};
@@ -12,7 +15,8 @@ use std::cmp::Reverse;
 const LARGEST: usize = 128;
 /// The number of further ones at each end of the block.
 const OUTERMOST: usize = 64;
-/// The data of the chosen collections, unless there is only one. IDs are small.
+const CHOSEN_MAX: usize = LARGEST + 2 * OUTERMOST;
+/// The data of the chosen collections of one kind, unless there is only one. IDs are small.
 const BYTES_MAX: usize = 8 << 20;
 
 /// What a block adds to one list, set, sorted set or stream.
@@ -44,23 +48,28 @@ impl Additions {
 }
 
 /// Takes the collections in the order of their first commands, and returns the chosen ones.
-pub(super) fn choose<N>(mut collections: Vec<(N, Additions)>) -> Vec<(N, Additions)> {
-    if collections.len() > LARGEST + 2 * OUTERMOST {
+pub(super) fn choose<N>(collections: Vec<(N, Additions)>) -> Vec<(N, Additions)> {
+    let kinds: (Vec<_>, Vec<_>) = collections.into_iter().partition(|(_, additions)| additions.is_sequence);
+    let kinds = <[_; 2]>::from(kinds);
+    if kinds.iter().all(|of_kind| of_kind.len() > CHOSEN_MAX) {
+        return kinds.into_iter().flatten().collect();
+    }
+    kinds.into_iter().flat_map(choose_of_kind).collect()
+}
+
+fn choose_of_kind<N>(mut collections: Vec<(N, Additions)>) -> Vec<(N, Additions)> {
+    if collections.len() > CHOSEN_MAX {
         let mut inner = Vec::from_iter(collections.drain(OUTERMOST..collections.len() - OUTERMOST));
         inner.sort_by_key(|(_, additions)| Reverse(additions.elements));
         collections.extend(inner.into_iter().take(LARGEST));
     }
     collections.sort_by_key(|(_, additions)| additions.bytes);
-    // A queue may hold whole jobs, so one list or stream stays whatever its size.
-    if let Some(position) = collections.iter().position(|(_, additions)| additions.is_sequence) {
-        let sequence = collections.remove(position);
-        collections.insert(0, sequence);
-    }
     let mut bytes = 0;
     let fitting = collections.iter().take_while(|(_, additions)| {
         bytes += additions.bytes;
         bytes <= BYTES_MAX
     });
+    // A queue may hold whole jobs, so one stays whatever its size.
     collections.truncate(fitting.count().max(1));
     collections
 }
@@ -91,7 +100,20 @@ mod tests {
             collections.insert(position, (true, queue));
             let chosen = choose(collections);
             assert!(chosen.iter().any(|(is_queue, _)| *is_queue), "{case}");
-            assert!(chosen.len() <= jobs.min(LARGEST + 2 * OUTERMOST), "{case}");
+            let chosen_jobs = chosen.iter().filter(|(is_queue, _)| !is_queue).count();
+            assert!(chosen_jobs <= jobs.min(CHOSEN_MAX), "{case}");
+        }
+    }
+
+    #[test]
+    fn every_queue_is_chosen_among_jobs_of_the_other_kind() {
+        for (job, queue) in [(set(60, 600), list(5, 50)), (list(60, 600), set(5, 50))] {
+            for queues in [100, CHOSEN_MAX, 1000] {
+                let is_queue = |position: usize| position % 2 == 1 && position < 2 * queues;
+                let all = (0..6000).map(|at| (is_queue(at), if is_queue(at) { queue } else { job }));
+                let chosen = choose(all.collect());
+                assert_eq!(chosen.iter().filter(|(is_queue, _)| *is_queue).count(), queues);
+            }
         }
     }
 }
