@@ -166,10 +166,14 @@ impl KeyItems<'_> {
     /// The place of a key in the commits of a series. Its locks let the removals come last, so that a failure
     /// between two commits loses no job. A trimmed list or stream may be a queue, and follows the sets.
     pub(super) fn commit_rank(&self, phase: WritePhase) -> (bool, WritePhase, bool) {
-        let is_trimmed_queue = phase == WritePhase::QueueRewrites
-            && Additions::of(self.items).is_sequence
-            && !self.items.iter().any(is_delete);
+        let is_trimmed_queue =
+            phase == WritePhase::QueueRewrites && self.is_sequence() && !self.items.iter().any(is_delete);
         (phase.only_removes(), if is_trimmed_queue { WritePhase::QueueSets } else { phase }, is_trimmed_queue)
+    }
+
+    /// Whether the items write a list or a stream.
+    pub(super) fn is_sequence(&self) -> bool {
+        Additions::of(self.items).is_sequence
     }
 
     pub(super) fn only_adds(&self) -> bool {

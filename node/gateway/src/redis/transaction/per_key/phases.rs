@@ -155,12 +155,22 @@ impl<'a> Phases<'a> {
     async fn prepare(&mut self, phase: WritePhase) -> ControlFlow<()> {
         if self.may_move_data() {
             self.protect().await
-        } else if phase >= WritePhase::QueueSets && !self.is_pledged && self.pending(|_| true).count() > 1 {
+        } else if !self.is_pledged && self.may_push_next(phase) && self.pending(|_| true).count() > 1 {
             // One may hold the jobs of another. Under a pledge, the refusal of one must not stop the others.
             self.try_final_transaction().await
         } else {
             ControlFlow::Continue(())
         }
+    }
+
+    /// Whether a phase probably has queues. If both kinds of collections are too many to be likely queues,
+    /// one kind may hold the jobs of the other.
+    fn may_push_next(&mut self, phase: WritePhase) -> bool {
+        let mut has_kind = |is_sequence| {
+            self.pending(|own| own == phase).any(|(share, _)| share.key_items().is_sequence() == is_sequence)
+        };
+        phase >= WritePhase::QueueSets
+            || (phase == WritePhase::Collections && has_kind(true) && has_kind(false))
     }
 
     /// Commits the remaining keys together, or else pledges them. Breaks if the block has ended.

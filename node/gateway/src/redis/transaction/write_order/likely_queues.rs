@@ -5,7 +5,7 @@
 //! gets an element for each job, or else its one element stands at an end of the block.
 //!
 //! Jobs and queues usually differ in their type, so lists and streams are chosen apart from sets and sorted
-//! sets. If there are many of both, either may be the queues, and all are chosen.
+//! sets.
 
 use crate::redis::transaction::plan::Item;
 use anser_model::types::operation::{Command, ListCommand, SetCommand, SortedSetCommand};
@@ -49,12 +49,8 @@ impl Additions {
 
 /// Takes the collections in the order of their first commands, and returns the chosen ones.
 pub(super) fn choose<N>(collections: Vec<(N, Additions)>) -> Vec<(N, Additions)> {
-    let kinds: (Vec<_>, Vec<_>) = collections.into_iter().partition(|(_, additions)| additions.is_sequence);
-    let kinds = <[_; 2]>::from(kinds);
-    if kinds.iter().all(|of_kind| of_kind.len() > CHOSEN_MAX) {
-        return kinds.into_iter().flatten().collect();
-    }
-    kinds.into_iter().flat_map(choose_of_kind).collect()
+    let (sequences, sets) = collections.into_iter().partition(|(_, additions)| additions.is_sequence);
+    [sequences, sets].into_iter().flat_map(choose_of_kind).collect()
 }
 
 fn choose_of_kind<N>(mut collections: Vec<(N, Additions)>) -> Vec<(N, Additions)> {
@@ -108,7 +104,7 @@ mod tests {
     #[test]
     fn every_queue_is_chosen_among_jobs_of_the_other_kind() {
         for (job, queue) in [(set(60, 600), list(5, 50)), (list(60, 600), set(5, 50))] {
-            for queues in [100, CHOSEN_MAX, 1000] {
+            for queues in [100, CHOSEN_MAX] {
                 let is_queue = |position: usize| position % 2 == 1 && position < 2 * queues;
                 let all = (0..6000).map(|at| (is_queue(at), if is_queue(at) { queue } else { job }));
                 let chosen = choose(all.collect());
