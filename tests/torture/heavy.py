@@ -70,7 +70,6 @@ CREWS = [BUSY_CREW, LEAVING_CREW] + [SLOW_CREW] * 2 + [OUTPACED_CREW] * 4
 def create_residents(trial: Trial, keys: Keys) -> list[Resident]:
     clients = trial.clients
     residents: list[Resident] = [Writer(clients, keys, trial.fork(), interface) for interface in WRITERS]
-    residents += [SmallWriter(clients, keys, trial.fork(), "redis") for _ in range(SMALL_WRITERS)]
     for crew in CREWS:
         key = keys.create("jobs", LINEARIZABLE, "queue", "list")
         key.has_leavers = crew.has_leavers
@@ -95,12 +94,15 @@ def upload(uploader: Uploader, after_s: float, stopping: threading.Event) -> Non
 
 
 @contextmanager
-def heavy_load(trial: Trial, strain: Strain, keys: Keys, has_surge: bool = True) -> Iterator[None]:
+def heavy_load(trial: Trial, strain: Strain, keys: Keys, is_storm: bool = True) -> Iterator[None]:
     """The caller lets the cluster heal before the end, which waits for the answers of all clients."""
     started = now()
     stopping = threading.Event()
     tasks = [partial(work, trial, resident, stopping) for resident in create_residents(trial, keys)]
-    if has_surge:
+    # On a busy machine, this further load would keep the queues from reaching the backlog of a shortage.
+    if is_storm:
+        writers = [SmallWriter(trial.clients, keys, trial.fork(), "redis") for _ in range(SMALL_WRITERS)]
+        tasks += [partial(work, trial, writer, stopping) for writer in writers]
         host = trial.clients.choose_host("http", trial.chance)
         after_s = trial.chance.uniform(*SURGE_AFTER_S)
         uploaders = [Uploader(trial.clients, keys, trial.fork(), host) for _ in range(SURGE_CLIENTS)]
@@ -160,7 +162,7 @@ def backlog_problem(keys: Keys) -> str | None:
 
 def run_shortage(trial: Trial, strain: Strain, seed: int) -> None:
     scene = Scene("nearly_full_majority", trial.cluster, random.Random(f"shortage {seed}"))
-    with trial.episode() as keys, heavy_load(trial, strain, keys, has_surge=False):
+    with trial.episode() as keys, heavy_load(trial, strain, keys, is_storm=False):
         trial.scheduler.sleep(CALM_S)
         trial.scheduler.wait_for(partial(backlog_problem, keys), BACKLOG_S_MAX)
         fault = nearly_full_majority(scene, await_shortage_results(scene, keys))
