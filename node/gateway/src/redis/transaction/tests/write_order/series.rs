@@ -169,7 +169,16 @@ fn expect_job_at_arrival(
     mut fault: impl FnMut(&ExecuteRequest) -> Option<Fault> + 'static,
     commands: Vec<Request>,
 ) {
-    let fault = move |execute: &ExecuteRequest| fault(execute).or(Some(Fault::Contention));
+    let mut is_job_written = false;
+    let fault = move |execute: &ExecuteRequest| {
+        // The worker may be too slow to notice an ID that is only just ahead of its job.
+        if execute.request.adds_data() && is_write(execute) {
+            is_job_written |= execute.key.as_bytes() == "job";
+            let is_plain_push = execute.key.as_bytes() == "ids" && execute.request.transaction().is_none();
+            assert!(is_job_written || !is_plain_push, "the ID precedes its job");
+        }
+        fault(execute).or(Some(Fault::Contention))
+    };
     run_with_faults(fault, async |[mut producer, mut worker, ..], blocked| {
         block(&mut worker, "BLPOP ids 0", blocked).await;
         producer.fake.delay.set(Duration::from_millis(10));
