@@ -18,14 +18,17 @@ use crate::store::StoreError;
 use anser_model::Hlc;
 use anser_proto::consensus::limits::KeyLimits;
 use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, join_all};
-use tokio::time::Instant;
+use futures_util::future::{Fuse, FusedFuture, LocalBoxFuture, join_all};
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 /// Most transactions of a series.
 const TRANSACTIONS_MAX: usize = 64;
 /// Most checks of their locks. A further one follows only if an older transaction has taken a key.
 const CHECKS_MAX: usize = 8;
+/// The longest wait for the release of cancelled transactions. That continues in the background afterwards.
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
 const TOO_LARGE: &str = "the keys of this block hold too much data to be locked together; split the block, or set \
                          `[redis] multi = \"per_key\"`";
 
@@ -73,7 +76,7 @@ struct HeldTransaction<'a> {
     /// The number of its shares.
     length: usize,
     hold: CommitHold,
-    call: LocalBoxFuture<'a, Result<Verdict, Failure>>,
+    call: Fuse<LocalBoxFuture<'a, Result<Verdict, Failure>>>,
     /// Set if it has turned out to write nothing, and so has needed no commit.
     verdict: Option<Verdict>,
 }
@@ -112,7 +115,7 @@ impl<'a> HeldTransaction<'a> {
             }
             Ok(verdict)
         };
-        HeldTransaction { length: shares.len(), hold, call: call.boxed_local(), verdict: None }
+        HeldTransaction { length: shares.len(), hold, call: call.boxed_local().fuse(), verdict: None }
     }
 
     /// Runs until it has its locks. Returns whether it has kept them up to a check, or needs none.
@@ -131,6 +134,14 @@ impl<'a> HeldTransaction<'a> {
         self.hold.check();
         self.await_locks().await
     }
+
+    /// Discards its writes, and returns once it has released its keys.
+    async fn cancel(mut self) {
+        self.hold.cancel();
+        if !self.call.is_terminated() {
+            let _cancelled = (&mut self.call).await;
+        }
+    }
 }
 
 /// Transactions that hold the keys of some shares, in the order of those.
@@ -145,38 +156,16 @@ impl<'a> Series<'a> {
         free_bytes: usize,
         may_divide: bool,
     ) -> Result<Series<'a>, Failure> {
-        let began = session.store().stamp();
         let mut held = Vec::new();
-        let mut remaining = shares;
-        let mut length_max = shares.len();
-        while !remaining.is_empty() {
-            if held.len() == TRANSACTIONS_MAX {
-                return Err(too_many_transactions());
-            }
-            let (leading, rest) = remaining.split_at(fitting(session, remaining).min(length_max));
-            let room_bytes = free_bytes / shares.len() * leading.len();
-            let mut transaction = HeldTransaction::new(session, leading, room_bytes, began);
-            match transaction.await_locks().await {
-                Ok(_) => {
-                    held.push(transaction);
-                    remaining = rest;
-                    length_max = 2 * leading.len();
-                }
-                Err(failure) if may_divide && failure.exceeds_transaction() && leading.len() > 1 => {
-                    length_max = leading.len() / 2;
-                }
-                Err(failure) => return Err(failure),
+        match lock_all(session, shares, free_bytes, may_divide, &mut held).await {
+            Ok(()) => Ok(Series(held.into_iter())),
+            Err(failure) => {
+                // The block may run per key next, and would then meet its own locks.
+                let releases = join_all(held.into_iter().map(HeldTransaction::cancel));
+                let _timed_out = timeout(RELEASE_WAIT_MAX, releases).await;
+                Err(failure)
             }
         }
-        check_locks(&mut held).await?;
-        if session.must_give_way() {
-            return Err(StoreError::WaitedTooLong.into());
-        }
-        // A stopping node may not have the time for all commits.
-        if session.service.clients.is_stopping() {
-            return Err(StoreError::NotReady.into());
-        }
-        Ok(Series(held.into_iter()))
     }
 
     /// Commits the next transaction. Returns the number of its shares with its result.
@@ -189,6 +178,47 @@ impl<'a> Series<'a> {
         };
         Some((transaction.length, result))
     }
+}
+
+/// Does the work of [`Series::lock`]. `held` gets the transactions that have their locks.
+async fn lock_all<'a>(
+    session: &'a Session,
+    shares: &[&Share],
+    free_bytes: usize,
+    may_divide: bool,
+    held: &mut Vec<HeldTransaction<'a>>,
+) -> Result<(), Failure> {
+    let began = session.store().stamp();
+    let mut remaining = shares;
+    let mut length_max = shares.len();
+    while !remaining.is_empty() {
+        if held.len() == TRANSACTIONS_MAX {
+            return Err(too_many_transactions());
+        }
+        let (leading, rest) = remaining.split_at(fitting(session, remaining).min(length_max));
+        let room_bytes = free_bytes / shares.len() * leading.len();
+        let mut transaction = HeldTransaction::new(session, leading, room_bytes, began);
+        match transaction.await_locks().await {
+            Ok(_) => {
+                held.push(transaction);
+                remaining = rest;
+                length_max = 2 * leading.len();
+            }
+            Err(failure) if may_divide && failure.exceeds_transaction() && leading.len() > 1 => {
+                length_max = leading.len() / 2;
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    check_locks(held).await?;
+    if session.must_give_way() {
+        return Err(StoreError::WaitedTooLong.into());
+    }
+    // A stopping node may not have the time for all commits.
+    if session.service.clients.is_stopping() {
+        return Err(StoreError::NotReady.into());
+    }
+    Ok(())
 }
 
 fn too_many_transactions() -> Failure {
