@@ -47,7 +47,8 @@ impl JointResult {
         let error = self.error.as_ref()?;
         Some(if self.has_written && !error.is_unknown() {
             let class = error.cause().report().class;
-            Frame::error_of(class, format!("UNKNOWN only some keys were written; for another key: {error}"))
+            let reason = error.to_string().replace("nothing was changed", "that key was not changed");
+            Frame::error_of(class, format!("UNKNOWN only some keys were written; for another key: {reason}"))
         } else {
             error.frame()
         })

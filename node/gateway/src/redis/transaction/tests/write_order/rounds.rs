@@ -52,6 +52,20 @@ fn bulk_load_needs_one_round_for_each_key() {
 }
 
 #[test]
+fn bulk_load_of_lists_and_sets_locks_only_its_likely_queues() {
+    run_with_final_keys(
+        KeyLimits::USED,
+        |_| None,
+        async |[mut client, ..], _| {
+            let block = for_each_key(&["RPUSH a# x", "RPUSH b# x", "SADD c# x", "SADD d# x"]);
+            let requests = requests_of(&mut client, block).await;
+            let plain = requests.iter().filter(|execute| execute.request.transaction().is_none());
+            assert!(plain.filter(|execute| is_write(execute)).count() >= 3 * KEYS);
+        },
+    );
+}
+
+#[test]
 fn bulk_load_of_stored_keys_outwaits_lost_replies() {
     let mut began: Option<Instant> = None;
     let mut writes = 0;
@@ -87,6 +101,7 @@ fn load_of_new_keys_that_fills_the_disks_fails_at_once() {
     run_with_faults(fault, async |[mut client, ..], _| {
         let reply = client.exec(for_each_key(&["SET # new"])).await;
         assert!(is_error(&reply, "UNKNOWN only some keys were written"), "{reply:?}");
+        assert!(format!("{reply:?}").contains("that key was not changed"), "{reply:?}");
     });
 }
 
