@@ -17,11 +17,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const SEEDS: u64 = 300;
 const SAMPLE_SEEDS: u64 = 16;
-/// Whether the keyspace is linearizable, and how it runs blocks.
-const MODES: [(bool, Multi); 3] = [(false, Multi::Auto), (true, Multi::PerKey), (true, Multi::Auto)];
+const MODES: [Mode; 4] = [Mode::Available, Mode::PerKey, Mode::Atomic, Mode::Oversized];
 const PROGRAMS_PER_SEED: usize = 8;
 /// With values of this scale, programs also meet the fixed limits of collections and their commands.
 const LARGE_SCALE: usize = 20_000;
+
+/// How a keyspace runs blocks. All but the first are linearizable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Available,
+    PerKey,
+    /// With the default setting, and limits under which every block fits a transaction.
+    Atomic,
+    /// With the default setting. Some blocks write too much for a transaction, and so run per key.
+    Oversized,
+}
 
 /// How a program has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,16 +55,20 @@ struct Observation {
 }
 
 /// Checks the programs of the first seeds, and counts their endings.
-fn endings_at_low_limits(is_linearizable: bool, multi: Multi, seeds: u64) -> BTreeMap<Ending, usize> {
-    let is_atomic = is_linearizable && multi == Multi::Auto;
+fn endings_at_low_limits(mode: Mode, seeds: u64) -> BTreeMap<Ending, usize> {
+    let is_linearizable = mode != Mode::Available;
+    let multi = if mode == Mode::PerKey { Multi::PerKey } else { Multi::Auto };
     let mut endings = BTreeMap::<Ending, usize>::new();
     for seed in 0..seeds {
         let mut random = Rng::with_seed(seed);
         let scale = if seed % 16 == 0 { LARGE_SCALE } else { 1 };
         let mut setup = Setup { multi, ..low_limits(is_linearizable, scale, &mut random) };
-        if is_atomic {
+        if matches!(mode, Mode::Atomic | Mode::Oversized) {
             // Otherwise a block falls back if a transaction has to write one of its values whole.
             setup.limits.workspace.key_writes_max = setup.limits.request_commands_max;
+        }
+        if mode == Mode::Atomic {
+            setup.limits.workspace.written_bytes_max = SessionLimits::default().workspace.written_bytes_max;
         }
         for ending in run_seed(setup, scale, seed) {
             *endings.entry(ending).or_default() += 1;
@@ -65,8 +79,9 @@ fn endings_at_low_limits(is_linearizable: bool, multi: Multi, seeds: u64) -> BTr
 
 #[test]
 fn sample_of_programs_completes_or_is_refused_without_effect() {
-    for (is_linearizable, multi) in MODES {
-        let endings = endings_at_low_limits(is_linearizable, multi, SAMPLE_SEEDS);
+    for mode in MODES {
+        let endings = endings_at_low_limits(mode, SAMPLE_SEEDS);
+        assert!(mode != Mode::Atomic || !endings.contains_key(&Ending::PartlyRefused), "{endings:?}");
         assert!(endings.contains_key(&Ending::Completed) && endings.len() > 1, "{endings:?}");
     }
 }
@@ -74,12 +89,15 @@ fn sample_of_programs_completes_or_is_refused_without_effect() {
 #[test]
 #[ignore = "takes minutes unless it is optimized"]
 fn programs_complete_or_are_refused_without_effect_at_low_limits() {
-    for (is_linearizable, multi) in MODES {
-        let is_atomic = is_linearizable && multi == Multi::Auto;
-        let endings = endings_at_low_limits(is_linearizable, multi, SEEDS);
-        println!("linearizable: {is_linearizable}; {multi:?}; {endings:?}");
-        assert_eq!(endings.contains_key(&Ending::PartlyRefused), !is_atomic, "{endings:?}");
-        let possible = if multi == Multi::PerKey { 5 } else { 4 };
+    for mode in MODES {
+        let mut endings = endings_at_low_limits(mode, SEEDS);
+        println!("{mode:?}: {endings:?}");
+        assert_eq!(endings.contains_key(&Ending::PartlyRefused), mode != Mode::Atomic, "{endings:?}");
+        if mode == Mode::Oversized {
+            // A block must meet two limits for that, which is rare.
+            endings.remove(&Ending::PartlyRefused);
+        }
+        let possible = if mode == Mode::PerKey { 5 } else { 4 };
         assert!(endings.len() == possible && endings.values().all(|count| *count >= 20), "{endings:?}");
     }
 }
