@@ -37,8 +37,10 @@ const END_US: u64 = 60 * SECOND;
 const REFUSED_PUSHES: usize = 3;
 /// The share of runs, per million, in which only a part of the disks regains its space at first.
 const PARTIAL_RECOVERIES: u64 = 500_000;
+/// They first wait for the last confirmations and the GC of a drained queue, whose rounds would end a report.
+const AFTERMATH_US: u64 = 5 * SECOND;
 /// The sync of such a disk takes this much longer, so that its replica votes last.
-const LATE_VOTE_US: u64 = 20 * MS;
+const LATE_VOTE_US: u64 = 50 * MS;
 /// The share of runs, per million, in which a misdated attempt arrives just at its time.
 const LATE_ATTEMPTS: u64 = 200_000;
 /// That time, which suffices to drop a reply. The key gets a proposal after each pause.
@@ -161,6 +163,7 @@ fn check_low_space(world: &mut World, rng: &mut SimRng) {
         let delay_syncs = |world: &mut World, delay_us| {
             recovered.iter().for_each(|n| world.cluster.nodes[*n].disk.sync_delay_us = delay_us);
         };
+        world.run_for(AFTERMATH_US);
         set_space(world, recovered, DiskSpace::default());
         world.run_for(old_report_us);
         delay_syncs(world, LATE_VOTE_US);
