@@ -172,7 +172,7 @@ impl KeyItems<'_> {
     }
 
     /// Whether the items write a list or a stream.
-    pub(super) fn is_sequence(&self) -> bool {
+    fn is_sequence(&self) -> bool {
         Additions::of(self.items).is_sequence
     }
 

@@ -31,8 +31,6 @@ use tokio::time::Instant;
 /// A block stops looking for absent keys once it has found so many stored ones, since each has cost it a
 /// round. A bulk load with so many stored keys has no final transaction.
 const STORED_KEYS_MAX: usize = WEIGHT_MAX;
-/// With more keys, collections of both kinds are a bulk load, which the rounds of a transaction would delay.
-const MIXED_KEYS_MAX: usize = 16_384;
 
 /// The state of a block between its phases.
 pub(super) struct Phases<'a> {
@@ -157,24 +155,12 @@ impl<'a> Phases<'a> {
     async fn prepare(&mut self, phase: WritePhase) -> ControlFlow<()> {
         if self.may_move_data() {
             self.protect().await
-        } else if !self.is_pledged && self.may_push_next(phase) && self.pending(|_| true).count() > 1 {
+        } else if phase >= WritePhase::QueueSets && !self.is_pledged && self.pending(|_| true).count() > 1 {
             // One may hold the jobs of another. Under a pledge, the refusal of one must not stop the others.
             self.try_final_transaction().await
         } else {
             ControlFlow::Continue(())
         }
-    }
-
-    /// Whether a phase probably has queues. If both kinds of collections are too many to be likely queues,
-    /// one kind may hold the jobs of the other.
-    fn may_push_next(&mut self, phase: WritePhase) -> bool {
-        if phase != WritePhase::Collections {
-            return phase >= WritePhase::QueueSets;
-        }
-        let mut has_kind = |is_sequence| {
-            self.pending(|own| own == phase).any(|(share, _)| share.key_items().is_sequence() == is_sequence)
-        };
-        has_kind(true) && has_kind(false) && self.pending(|_| true).count() <= MIXED_KEYS_MAX
     }
 
     /// Commits the remaining keys together, or else pledges them. Breaks if the block has ended.

@@ -1,8 +1,9 @@
 //! Chooses the collections that a large block commits last, as one transaction.
 //!
 //! A job can be a set or a list as well as a hash, so the type of a collection does not tell a queue from a
-//! job. A transaction on all collections would be exact, but would double the rounds of a bulk load. A queue
-//! gets an element for each job, or else its one element stands at an end of the block.
+//! job. A transaction on all collections would be exact, but would double the rounds of a bulk load, and
+//! keep the readers of all its keys waiting. A queue gets an element for each job, or else its one element
+//! stands at an end of the block.
 //!
 //! Jobs and queues usually differ in their type, so lists and streams are chosen apart from sets and sorted
 //! sets.

@@ -57,10 +57,10 @@ fn bulk_load_of_lists_and_sets_locks_only_its_likely_queues() {
         KeyLimits::USED,
         |_| None,
         async |[mut client, ..], _| {
-            let block = for_each_key(&["RPUSH a# x", "RPUSH b# x", "SADD c# x", "SADD d# x"]);
+            let block = for_each_key(&["RPUSH a# x", "SADD b# x"]);
             let requests = requests_of(&mut client, block).await;
             let plain = requests.iter().filter(|execute| execute.request.transaction().is_none());
-            assert!(plain.filter(|execute| is_write(execute)).count() >= 3 * KEYS);
+            assert_eq!(plain.filter(|execute| is_write(execute)).count(), 2 * (KEYS - 256));
         },
     );
 }

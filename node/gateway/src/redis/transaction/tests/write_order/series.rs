@@ -232,9 +232,9 @@ fn id_in_one_of_many_queues_does_not_precede_one_of_many_jobs() {
     let others = |range: std::ops::Range<usize>, command: &'static str| {
         range.map(move |number| request(&format!("{command} {command}{number} a b")))
     };
-    // Neither key is a likely queue, and the ID comes far before its job.
+    // The job is no likely queue, and the ID comes far before it.
     let commands =
-        (others(0..150, "RPUSH").chain([request("RPUSH ids job")]).chain(others(150..300, "RPUSH")))
+        (others(0..150, "RPUSH").chain([request("RPUSH ids job")]).chain(others(150..250, "RPUSH")))
             .chain(others(0..600, "SADD").chain([request("SADD job a")]).chain(others(600..700, "SADD")));
     let strings = ["a", "b"].map(|key| request(&format!("SET {key} {}", "x".repeat(9 << 20))));
     expect_job_at_arrival(|_| None, commands.chain(strings).collect());
